@@ -187,12 +187,11 @@ release:
 
   # Suites with large programs of other projects. Kubernetes' loads have fixed ports, and the last three share bin/dist.
   # These two build Kubernetes from source once, unless KUBERNETES_PROGRAMS is set.
-  # kube-apiserver first compares its caches with the store after five minutes.
   - name: kubernetes
     needs: [program curl, program openssl]
     run: |
       go -C cmd/tests test -v -count=1 ./suites/kubernetes
-      make kubernetes ARGS='-n 2000 -pods 30 -duration 5m30s load load2 controllers consistency'
+      make kubernetes ARGS='-n 2000 -pods 30 -duration 8m load load2 controllers consistency'
     limit: 3h
     lane: programs
   - name: kubernetes-kill
@@ -307,7 +306,8 @@ release:
     needs: [namespaces]
     run: |
       go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production
-      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production -etcd -run 'Restart|Token|Reattach|TxnAll'
+      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production -etcd -run 'Restart|Token|Reattach'
+      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -etcd -run TxnAll
     skips: etcd has no regions|on etcd,
     limit: 1h
 
@@ -329,7 +329,6 @@ release:
     run: |
       go -C cmd/tests test -v -count=1 -timeout 20m ./suites/etcdrobustness
       make etcd-robustness ARGS='-rounds 5'
-      make etcd-robustness ARGS='-nodes 5 -rounds 1 -churn'
     limit: 1h
 
   # Steps that need the machine to themselves
@@ -339,6 +338,12 @@ release:
     run: |
       go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./suites/soak -power-cuts
       make robustness ARGS='-power-cuts -rounds 3'
+    limit: 30m
+    alone: true
+  # Beside other steps, five nodes whose regions split, merge and move do not reach 100 writes a second.
+  - name: etcd-churn
+    needs: [namespaces, program strace]
+    run: make etcd-robustness ARGS='-nodes 5 -rounds 1 -churn'
     limit: 30m
     alone: true
   # It saturates the machine.

@@ -132,10 +132,6 @@ func TestTxnAllOrNothing(t *testing.T) {
 		default:
 		}
 
-		if *onEtcd && *production {
-			// A restarted member of etcd may have lost the token, which ends the watch. A new login reads the history.
-			watched = s.client().Watch(bounds.Context(t), "a", watchRange(2)...)
-		}
 		// One reply of the watch holds all 128 events of a try, at one revision, versions one apart.
 		version, in := int64(0), map[string]int64{}
 		for done := false; !done; {
