@@ -185,7 +185,7 @@ release:
     limit: 40m
     lane: waiting
 
-  # Suites with large programs of other projects. Kubernetes' loads have fixed ports, and the last three share bin/dist.
+  # Suites with programs of other projects. Kubernetes' loads have fixed ports, and the last three share bin/dist.
   # These two build Kubernetes from source once, unless KUBERNETES_PROGRAMS is set.
   - name: kubernetes
     needs: [program curl, program openssl]
@@ -209,6 +209,14 @@ release:
     needs: [kubernetes, patroni, program haproxy, program socat]
     run: make migration ARGS='-run . -mib 50 -settle 5s'
     limit: 1h
+    lane: programs
+  - name: standby
+    run: |
+      go -C cmd/tests run ./etcdbin/build -older
+      go -C cmd/tests test -v -count=1 ./randomhistory
+      make standby ARGS=-v
+    skips: needs -measure|see TestCompactionAfterLargeDeletion
+    limit: 90m
     lane: programs
   - name: pitr
     needs: [seaweedfs]
@@ -282,13 +290,6 @@ release:
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/locks -rounds 5
     remarks: '-seed \d+'
     limit: 30m
-  - name: standby
-    run: |
-      go -C cmd/tests run ./etcdbin/build -older
-      go -C cmd/tests test -v -count=1 ./randomhistory
-      make standby ARGS=-v
-    skips: needs -measure|see TestCompactionAfterLargeDeletion
-    limit: 90m
   - name: operator-day
     run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/operatorday
     limit: 40m
