@@ -224,11 +224,6 @@ release:
     skips: needs -pitr.measure
     limit: 70m
     lane: programs
-  - name: sharing
-    needs: [kubernetes]
-    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/sharing -enable -flood 1m
-    limit: 45m
-    lane: programs
   - name: systemd
     needs: [debootstrap, seaweedfs]
     run: make systemd
@@ -324,7 +319,7 @@ release:
     needs: [namespaces]
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 8 ./suites/failover
     limit: 30m
-  # A round counts only with 100 writes a second, so this runs when the lanes are ending.
+  # A round counts only with 100 writes a second, so this comes last, when a whole run's lanes are ending.
   - name: etcd-robustness
     needs: [namespaces, program strace]
     run: |
@@ -352,6 +347,12 @@ release:
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./suites/overload
     skips: nodes that lack CPU
     limit: 15m
+    alone: true
+  # An API server that lacks CPU fails its own /livez and leader election.
+  - name: sharing
+    needs: [kubernetes]
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/sharing -enable -flood 1m
+    limit: 45m
     alone: true
   # Kubernetes' TestCompact allows a compaction only 100 ms.
   - name: kubernetes-storage

@@ -10,7 +10,11 @@ has() { command -v "$1" >/dev/null; }
 # download COMMAND... tries a download three times.
 download() { "$@" || { sleep 5 && "$@"; } || { sleep 20 && "$@"; }; }
 
-apt_update() { download apt-get -qq update; }
+# apt_get waits for its turn, because steps run at once and `apt-get update` does not wait for apt's own lock.
+# A server that a package starts must not inherit the lock.
+apt_get() { flock --close /var/lib/apt apt-get -qq "$@"; }
+
+apt_update() { download apt_get update; }
 
 # debian PACKAGE... installs the packages that are missing.
 debian() {
@@ -21,7 +25,7 @@ debian() {
   [ ${#missing[@]} -gt 0 ] || return 0
   has apt-get && [ "$(id -u)" = 0 ] || unmet "install Debian's ${missing[*]}, or their equivalents"
   apt_update || unmet "apt-get update failed"
-  DEBIAN_FRONTEND=noninteractive download apt-get -qq -o DPkg::Lock::Timeout=300 install -y --no-install-recommends "${missing[@]}" ||
+  DEBIAN_FRONTEND=noninteractive download apt_get -o DPkg::Lock::Timeout=300 install -y --no-install-recommends "${missing[@]}" ||
     unmet "failed to install ${missing[*]}"
 }
 
