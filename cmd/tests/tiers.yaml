@@ -109,7 +109,7 @@ ci:
     limit: 15m
   # The tests of the harnesses themselves
   - name: harness
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./fault ./netns ./proc ./scrape ./target ./testcluster ./tiers ./suites/large
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./etcdbin ./fault ./netns ./proc ./scrape ./target ./testcluster ./tiers ./suites/large
     skips: needs -(scale|copysets)|needs namespaces
     limit: 10m
   # The detector slows the engine's tests most, so only the release check has them.

@@ -86,14 +86,18 @@ func cached(env, name, pkg string) (string, error) {
 	return path, build("go", moduleDir(), path, pkg)
 }
 
-// build writes to a temporary name first: two test programs may build at the same time, and a
-// half-written binary must never be found under the final name.
+// build writes to a private directory first: several tests or test programs may build at the same
+// time, and a half-written binary must never be found under the final name.
 func build(goCommand, dir, path, pkg string, flags ...string) error {
-	tmp := fmt.Sprintf("%s.%d", path, os.Getpid())
-	// go build does not link again if its output is up to date, and otherwise replaces the file.
-	if err := os.Link(path, tmp); err == nil {
-		defer os.Remove(tmp) // a rename between two links to one file keeps both
+	private, err := os.MkdirTemp(filepath.Dir(path), ".build-")
+	if err != nil {
+		return err
 	}
+	defer os.RemoveAll(private)
+	tmp := filepath.Join(private, filepath.Base(path))
+	// go build does not link again if its output is up to date, and otherwise replaces the file.
+	// Without the link, the build only takes longer.
+	_ = os.Link(path, tmp)
 	cmd := exec.Command(goCommand, slices.Concat([]string{"build", "-o", tmp}, flags, []string{pkg})...)
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
