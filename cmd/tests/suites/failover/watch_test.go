@@ -20,7 +20,7 @@ func TestSlowWatchSourceIsNoLossOfLeader(t *testing.T) {
 	// The events need half a minute on one link. A watch ends after three seconds without a leader.
 	const members, events, bytesPerSecond, slowFor = 4, 8, 64 << 10, 12 * time.Second
 	mesh := newMesh(t, members)
-	// BBR keeps sending at the link's former rate, so heartbeats are lost and the member does lose PD's leader.
+	// With BBR, the member sometimes does lose PD's leader on the narrowed links, and its watch must then end.
 	tc.Must(t, mesh.UseReno())
 	c := newCluster(t, 1, "--region-replicas=3")
 	c.AddFounders(members - len(c.Nodes))
