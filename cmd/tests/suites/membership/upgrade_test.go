@@ -19,7 +19,7 @@ const holdVersion = "--hold-cluster-version"
 // newestVersion is the cluster version that this build reaches, and releasedVersions those of the releases.
 const newestVersion = 6
 
-var releasedVersions = []int{1, 3, 6, 6, 6, 6, 6}
+var releasedVersions = []int{1, 3, 6, 6, 6, 6, 6, 6}
 
 // TestUpgrade fills a cluster of the first release, upgrades it node by node under load, rolls it
 // back, upgrades it for good, and replaces a member.
