@@ -176,7 +176,7 @@ staticcheck:
 	cd cmd/tests && $(GO) run $(STATICCHECK) ./...
 	cd cmd/dist/image && $(GO) run $(STATICCHECK) .
 
-apidiff: ## check that the released exported names and signatures remain
+apidiff: ## check that cmd/embed keeps the names and signatures of the newest release
 	.ci/apidiff
 
 ci: ## what continuous integration runs (ARGS selects steps)
