@@ -88,8 +88,12 @@ func (s *Service) confirmDueLocked(region pdpb.RegionID, now time.Duration) {
 // confirmLocked has a region's term confirmed, unless that is under way. One round lets renewals pass for as long as
 // an election takes, so that it costs two messages and not one for each.
 func (s *Service) confirmLocked(region pdpb.RegionID) {
-	if !s.mu.confirming[region] {
-		s.mu.confirming[region] = s.goLocked(func() { s.confirm(region) })
+	if s.mu.confirming[region] != nil {
+		return
+	}
+	started := s.goLocked(func() { s.confirm(region) })
+	if started {
+		s.mu.confirming[region] = make(chan struct{})
 	}
 }
 
@@ -100,6 +104,7 @@ func (s *Service) confirm(region pdpb.RegionID) {
 	term, err := s.cfg.Cluster.Confirm(ctx, region)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	close(s.mu.confirming[region])
 	delete(s.mu.confirming, region)
 	if err == nil && term != 0 {
 		s.mu.core.Confirmed(region, term, asked)

@@ -472,6 +472,7 @@ func (c *Core) Remaining(region pdpb.RegionID, id int64, now time.Duration) (Out
 	case l == nil:
 		return Unknown, 0
 	case now >= h.until && !c.NoConfirm, !c.exists(h, now):
+		h.expectedUntil = now + confirmAheadExtends*c.o.Extend
 		return Unconfirmed, 0 // it may have been renewed elsewhere
 	case l.estimated && c.inheritance(region, h.term).open():
 		return Wait, 0 // the deadline may still be lowered

@@ -42,18 +42,22 @@ type RegionConfirmer interface {
 
 // confirmRegionLocked asks pd about a region, unless that is under way.
 func (s *Service) confirmRegionLocked(region pdpb.RegionID) {
-	if s.mu.confirmingRegion[region] {
+	if s.mu.confirmingRegion[region] != nil {
 		return
 	}
-	s.mu.confirmingRegion[region] = s.goLocked(func() {
+	started := s.goLocked(func() {
 		asked := s.now()
 		exists := s.cfg.Cluster.(RegionConfirmer).ConfirmRegion(s.ctx, region)
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		close(s.mu.confirmingRegion[region])
 		delete(s.mu.confirmingRegion, region)
 		if exists {
 			s.mu.core.RegionConfirmed(region, asked)
 			s.wakeLocked(region)
 		}
 	})
+	if started {
+		s.mu.confirmingRegion[region] = make(chan struct{})
+	}
 }

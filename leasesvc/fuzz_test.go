@@ -18,7 +18,7 @@ func FuzzBatch(f *testing.F) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newService(&fakeStore{}, Config{Workers: 1}, 2, 10)
 			defer s.Close()
-			if resp, err := s.Serve(data); err == nil {
+			if resp, err := serve(s, data); err == nil {
 				if _, err := decodeAnswers(resp, ends/2); err != nil {
 					t.Fatalf("%d requests got the response %x: %v", ends/2, resp, err)
 				}

@@ -38,6 +38,8 @@ type pace struct {
 	// which those that were begun suffice at that rate.
 	rate float64
 	paid time.Duration
+
+	sharing sharing
 }
 
 // flight is what a worker carries out.
@@ -93,7 +95,7 @@ const (
 
 func newPace(workers int) pace {
 	return pace{workers: workers, flights: map[*flight]struct{}{}, groups: map[uint64]int{}, again: map[uint64]int{},
-		late: map[string]int{}, trying: map[string]int{}}
+		late: map[string]int{}, trying: map[string]int{}, sharing: sharing{running: map[uint64]int{}}}
 }
 
 // may says whether what is under way leaves room for an action.
@@ -189,6 +191,7 @@ func (p *pace) begin(list []Action, now time.Duration) *flight {
 func (p *pace) count(f *flight, n int) {
 	if !f.trial {
 		p.young += n * f.cost
+		p.sharing.count(f.group, n)
 		return
 	}
 	p.trials += n
@@ -236,6 +239,7 @@ func (p *pace) tick(now time.Duration) {
 	for f := range p.flights {
 		if !f.old && now-f.began > youngFor {
 			f.old = true
+			p.sharing.observe(youngFor)
 			p.count(f, -1)
 		}
 		if long := now - f.began; !f.blamed && (f.trial && long > youngFor || long > trustFor) {

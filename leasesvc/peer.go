@@ -126,21 +126,78 @@ func decodeAnswers(data []byte, n int) ([]answer, error) {
 	return list, nil
 }
 
-// Serve answers a batch of another node, at once: what would have to wait is answered so, and comes
-// again.
-func (s *Service) Serve(batch []byte) ([]byte, error) {
-	var out []byte
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for n := 0; len(batch) > 0; n++ {
+func decodeRequests(batch []byte) ([]request, error) {
+	var list []request
+	for len(batch) > 0 {
 		kind := requestKind(batch[0])
 		id, k := binary.Varint(batch[1:])
-		if k <= 0 || n >= batchMax || kind < askRenew || kind > askRemaining {
+		if k <= 0 || len(list) >= batchMax || kind < askRenew || kind > askRemaining {
 			return nil, errBatch
 		}
-		batch = batch[1+k:]
-		a := s.answerLocked(request{kind, id})
-		out = binary.AppendVarint(append(out, byte(a.out)), a.value)
+		list, batch = append(list, request{kind, id}), batch[1+k:]
 	}
-	return out, nil
+	return list, nil
+}
+
+func encodeAnswers(answers []answer) (data []byte) {
+	for _, a := range answers {
+		data = binary.AppendVarint(append(data, byte(a.out)), a.value)
+	}
+	return data
+}
+
+// Serve responds to another node's batch. It does not block, and calls reply once. The sender retries what must wait.
+//
+// A batch waits here only for quick confirmations, because a retry from a distant node would arrive after they have
+// run out. Slow ones are requested ahead, and so are still valid for a retry.
+func (s *Service) Serve(batch []byte, reply func([]byte, error)) {
+	requests, err := decodeRequests(batch)
+	if err != nil {
+		reply(nil, err)
+		return
+	}
+	answers := make([]answer, len(requests))
+	awaited := map[chan struct{}]struct{}{}
+	s.mu.Lock()
+	for i, q := range requests {
+		answers[i] = s.answerLocked(q)
+		if answers[i].out == Unconfirmed {
+			region := s.Region(q.id)
+			awaited[s.mu.confirming[region]], awaited[s.mu.confirmingRegion[region]] = struct{}{}, struct{}{}
+		}
+	}
+	delete(awaited, nil)
+	patience := s.mu.core.o.Extend / slowConfirmDivisor
+	waits := len(awaited) > 0 && s.goLocked(func() {
+		s.awaitAll(awaited, patience)
+		s.answerUnconfirmed(requests, answers)
+		reply(encodeAnswers(answers), nil)
+	})
+	s.mu.Unlock()
+	if !waits {
+		reply(encodeAnswers(answers), nil)
+	}
+}
+
+// awaitAll returns when all confirmations have ended, or the time is up.
+func (s *Service) awaitAll(confirmations map[chan struct{}]struct{}, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(s.ctx, limit)
+	defer cancel()
+	for ended := range confirmations {
+		select {
+		case <-ended:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *Service) answerUnconfirmed(requests []request, answers []answer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, q := range requests {
+		if answers[i].out == Unconfirmed {
+			answers[i] = s.answerLocked(q)
+		}
+	}
 }

@@ -22,7 +22,18 @@ func (follower) Leader(*pdpb.Descriptor) (raftid.StoreID, bool) { return 1, fals
 
 func (f follower) Call(_ context.Context, _ raftid.StoreID, batch []byte) ([]byte, error) {
 	time.Sleep(f.roundTrip)
-	return f.s.Serve(batch)
+	return serve(f.s, batch)
+}
+
+// serve waits for the response to a batch.
+func serve(s *Service, batch []byte) (resp []byte, err error) {
+	done := make(chan struct{})
+	s.Serve(batch, func(r []byte, e error) {
+		resp, err = r, e
+		close(done)
+	})
+	<-done
+	return resp, err
 }
 
 // hinted records what the router's leader hint is told.

@@ -105,10 +105,10 @@ type Service struct {
 		core    *Core
 		awake   map[pdpb.RegionID]bool
 		waiting map[pdpb.RegionID]*waitQueue
-		// confirming has the regions whose terms are being confirmed.
-		confirming map[pdpb.RegionID]bool
+		// confirming has the regions whose terms are being confirmed, each with a channel that closes at the end.
+		confirming map[pdpb.RegionID]chan struct{}
 		// confirmingRegion is the same for questions to pd.
-		confirmingRegion map[pdpb.RegionID]bool
+		confirmingRegion map[pdpb.RegionID]chan struct{}
 		todo             todo
 		found            []Action // room for what the core says
 		workers          int
@@ -130,8 +130,8 @@ func NewService(cfg Config) *Service {
 	s.mu.core = New(cfg.Options)
 	s.mu.awake = map[pdpb.RegionID]bool{}
 	s.mu.waiting = map[pdpb.RegionID]*waitQueue{}
-	s.mu.confirming = map[pdpb.RegionID]bool{}
-	s.mu.confirmingRegion = map[pdpb.RegionID]bool{}
+	s.mu.confirming = map[pdpb.RegionID]chan struct{}{}
+	s.mu.confirmingRegion = map[pdpb.RegionID]chan struct{}{}
 	s.mu.pace = newPace(cfg.Workers)
 	return s
 }
@@ -256,7 +256,9 @@ func (s *Service) tick() bool {
 func (s *Service) lookLocked(now time.Duration) {
 	s.mu.found = s.mu.core.Tick(now, s.mu.found[:0])
 	s.mu.todo.add(s.mu.found)
-	s.mu.pace.waiting(s.overLocked())
+	due := s.overLocked()
+	s.mu.pace.waiting(due)
+	s.mu.pace.sharing.setDue(due)
 }
 
 // overLocked is how many leases wait for their end, but for those on trial: they are not ended at a rate, and
@@ -289,7 +291,7 @@ func (s *Service) nextLocked() (at int, pause time.Duration) {
 	at = -1
 	for i, p := range s.mu.todo.piles {
 		switch a := &p.actions[0]; {
-		case !s.mu.pace.may(a):
+		case !s.mu.pace.may(a), !s.cfg.OneByOne && !s.mu.pace.sharing.admits(a):
 		case wait > 0 && s.mu.pace.counts(a):
 			pause = wait
 		case !a.Alone && !s.mu.pace.onTrial(a.Spans):
@@ -316,7 +318,7 @@ func (s *Service) work() {
 			return
 		}
 		most := togetherMax
-		if k := &s.mu.todo.piles[at].key; k.alone || k.kind == Expire && s.cfg.OneByOne {
+		if k := &s.mu.todo.piles[at].key; k.alone || k.kind == Expire && (s.cfg.OneByOne || !s.mu.pace.sharing.on) {
 			most = 1
 		}
 		list := s.mu.todo.take(at, most, s.mu.core.Stands)
@@ -331,6 +333,7 @@ func (s *Service) work() {
 		s.mu.pace.end(f, err == nil)
 		if err == nil && list[0].Kind == Expire {
 			s.expired.Add(uint64(len(list)))
+			s.mu.pace.sharing.observe(s.now() - f.began)
 		}
 		for _, a := range list {
 			if err != nil || a.Kind == Checkpoint {

@@ -128,16 +128,16 @@ func newService(f *fakeStore, cfg Config, n int, ttl int64) *Service {
 // where attempts have no cost of their own each is ended by itself. What failed is ended again, each by
 // itself, and nothing twice.
 func TestExpireTogether(t *testing.T) {
-	const n = 2*togetherMax + 100
+	const n = 8*togetherMax + 100
 	for _, c := range []struct {
 		name         string
 		oneByOne     bool
 		fail         int
 		calls, total int // of LeaseExpire, and ids in them
 	}{
-		{"together", false, 0, 4, n},
+		{"together", false, 0, 10, n},
 		{"one by one", true, 0, n, n},
-		{"one fails", false, 1, 4 + togetherMax, n + togetherMax},
+		{"one fails", false, 1, 10 + togetherMax, n + togetherMax},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -250,7 +250,7 @@ func TestStorm(t *testing.T) {
 		from, to time.Duration
 	}{
 		{20_000, spreadFor - 200*time.Millisecond, spreadFor + 100*time.Millisecond},
-		{200, 0, 100 * time.Millisecond},
+		{200, 0, 500 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeStore{takes: 20 * time.Millisecond}
@@ -574,8 +574,9 @@ func TestManyDeadGroups(t *testing.T) {
 					t.Errorf("%d leases are left after %v, want the stuck ones, %d", left, spreadFor+find, groups*each)
 				}
 				f.mu.Lock()
-				if n := len(f.ended); n > 1000 {
-					t.Errorf("%d ends were tried", n)
+				failed := slices.DeleteFunc(f.ended, func(ids []int64) bool { return ids[0] < first })
+				if len(failed) > groups {
+					t.Errorf("%d ends were tried without a quorum", len(failed))
 				}
 				f.stuck = 0
 				f.mu.Unlock()

@@ -139,3 +139,45 @@ func TestForwardedRequestsResumeAfterOutage(t *testing.T) {
 		}
 	}
 }
+
+// A retry from a distant follower would arrive after the confirmation that the first try started has run out.
+func TestDistantFollowerIsServed(t *testing.T) {
+	for _, c := range []struct {
+		roundTrip, confirmation time.Duration
+		trips                   int
+	}{
+		{1100 * time.Millisecond, time.Millisecond, 1},
+		{1500 * time.Millisecond, 90 * time.Millisecond, 1},
+		{1500 * time.Millisecond, 300 * time.Millisecond, 2},
+	} {
+		for name, kind := range map[string]requestKind{"renewal": askRenew, "time to live": askRemaining} {
+			t.Run(fmt.Sprint(name, c), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					store := &fakeStore{round: c.confirmation}
+					defer newService(store, Config{}, 1, 10).Close()
+					s := NewService(Config{Store: store, Cluster: follower{store, c.roundTrip}})
+					defer s.Close()
+					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(c.trips)*(c.roundTrip+2*pauseMax))
+					defer cancel()
+					out, _, err := s.ask(ctx, request{kind, 1})
+					if err != nil || out != Renewed {
+						t.Errorf("got outcome %d and error %v after %d round trips", out, err, c.trips)
+					}
+				})
+			})
+		}
+	}
+}
+
+// A leader without a quorum renews nothing, and holds a batch only briefly.
+func TestForwardedBatchWaitsBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(&fakeStore{round: time.Second, refuse: context.DeadlineExceeded}, Config{}, 1, 10)
+		defer s.Close()
+		began := time.Now()
+		resp, err := serve(s, []byte{byte(askRenew), 2}) // lease 1
+		if err != nil || Outcome(resp[0]) != Unconfirmed || time.Since(began) > overtakeAfter {
+			t.Errorf("got %v, %v after %v", resp, err, time.Since(began))
+		}
+	})
+}

@@ -140,7 +140,7 @@ func (n *Node) openLeases() {
 		},
 	})
 	n.net.HandleCall(rpcid.Leases, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-		reply(n.leases.Serve(payload))
+		n.leases.Serve(payload, reply)
 	})
 	n.net.HandleCall(rpcid.LeaseTimers, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
 		n.leases.ServeTimers(payload, reply)
