@@ -27,6 +27,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/autocompact"
+	"braid/cmd/internal/trust"
 )
 
 // States of --initial-cluster-state.
@@ -164,6 +165,7 @@ type Config struct {
 	log        *zap.Logger                 // set by Prepare
 	logDropped *atomic.Uint64              // set by BuildLogger
 	generated  struct{ client, peer bool } // the certificates that Prepare made
+	clientCAs  *trust.UsedCAs              // set by Prepare
 
 	// Inert holds the flags that were given but mean nothing here, by name.
 	Inert map[string]string

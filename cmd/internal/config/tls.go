@@ -23,7 +23,7 @@ const validityYearsMax = 292
 // versions, and has refused connections logged. The logger is handed on through Log. It is called once, after Validate and before the
 // node is started; a configuration without TLS needs it for the log lines only.
 func (c *Config) Prepare(lg *zap.Logger) error {
-	c.log = lg
+	c.log, c.clientCAs = lg, &trust.UsedCAs{}
 	c.generated.client = c.ClientAutoTLS && c.ClientTLS.Empty()
 	c.generated.peer = c.PeerAutoTLS && c.PeerTLS.Empty()
 	if err := c.prepare(lg, &c.ClientTLS, c.ClientAutoTLS, "client", slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs)); err != nil {
@@ -93,6 +93,14 @@ func logRejected(lg *zap.Logger, msg string) func(*tls.Conn, error) {
 	}
 }
 
+// ServerTLS returns a listener's configuration for c.ClientTLS or c.PeerTLS.
+func (c *Config) ServerTLS(info *transport.TLSInfo) (*tls.Config, error) {
+	if info == &c.ClientTLS {
+		return trust.ServerConfig(info, c.clientCAs)
+	}
+	return trust.ServerConfig(info, nil)
+}
+
 // VerifiedFiles returns the files whose expiry would break a connection. dialsTLS says whether a peer has an https URL.
 // It assumes that the peers have this member's TLS flags.
 func (c *Config) VerifiedFiles(dialsTLS bool) (files []trust.File) {
@@ -106,7 +114,7 @@ func (c *Config) VerifiedFiles(dialsTLS bool) (files []trust.File) {
 	servesClients := slices.ContainsFunc(slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs, c.ListenMetricsURLs), Secure)
 	add(servesClients && c.generated.client, trust.File{Flag: trust.GeneratedFlag, Path: client.CertFile})
 	add(servesClients && !c.generated.client, trust.File{Flag: "cert-file", Path: client.CertFile})
-	add(servesClients, trust.File{Flag: "trusted-ca-file", Path: client.TrustedCAFile, CAs: true})
+	add(servesClients, trust.File{Flag: "trusted-ca-file", Path: client.TrustedCAFile, CAs: true, Used: c.clientCAs})
 	if c.generated.peer { // such members verify nothing of each other
 		return files
 	}

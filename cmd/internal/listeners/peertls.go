@@ -28,7 +28,7 @@ const (
 // those that do not name the caller's address. etcd's listener reads the CA file only once, and offers the second
 // check only on a socket that it opens itself, where no Limit can be applied.
 func PeerTLS(l net.Listener, info *transport.TLSInfo) (net.Listener, error) {
-	config, err := trust.ServerConfig(info)
+	config, err := trust.ServerConfig(info, nil)
 	if err != nil {
 		return nil, err
 	}

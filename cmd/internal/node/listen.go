@@ -16,7 +16,6 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/listeners"
-	"braid/cmd/internal/trust"
 	"braid/gateway"
 	"braid/mvcc/engine"
 )
@@ -72,7 +71,7 @@ func (p *ports) listen(u url.URL, info *etcdtransport.TLSInfo, limit *listeners.
 	if b.Listener, err = p.bind(u, limit); err != nil || !config.Secure(u) {
 		return b, err
 	}
-	b.tls, err = serverTLS(u, info)
+	b.tls, err = p.serverTLS(u, info)
 	return b, err
 }
 
@@ -87,11 +86,11 @@ func (p *ports) bind(u url.URL, limit *listeners.Limit) (net.Listener, error) {
 }
 
 // serverTLS is the configuration for a URL with TLS.
-func serverTLS(u url.URL, info *etcdtransport.TLSInfo) (*tls.Config, error) {
+func (p *ports) serverTLS(u url.URL, info *etcdtransport.TLSInfo) (*tls.Config, error) {
 	if info.Empty() {
 		return nil, fmt.Errorf("cannot listen on %s: no certificate is configured", u.String())
 	}
-	c, err := trust.ServerConfig(info)
+	c, err := p.cfg.ServerTLS(info)
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", u.String(), err)
 	}
@@ -150,7 +149,7 @@ func (p *ports) listenClients(limit *listeners.Limit) ([]clientPort, error) {
 			continue
 		}
 		var err error
-		if ports[k].port.TLS, err = serverTLS(u, &p.cfg.ClientTLS); err != nil {
+		if ports[k].port.TLS, err = p.serverTLS(u, &p.cfg.ClientTLS); err != nil {
 			return nil, err
 		}
 	}

@@ -41,6 +41,8 @@ type File struct {
 	CAs        bool
 	// Counterpart, if known, is the list of CAs that verifies a chain, or a chain that a list of CAs must verify.
 	Counterpart string
+	// Used, if set, knows the CAs of a list that clients depend on.
+	Used *UsedCAs
 }
 
 // Certificates reads a node's certificate files on each use, as its handshakes do. It is a Prometheus collector.
@@ -84,7 +86,21 @@ func (f File) deciding() (*x509.Certificate, error) {
 			return root, nil
 		}
 	}
-	return slices.MaxFunc(own, byExpiry), nil // an old CA stays listed while it is being replaced
+	if used := f.Used.among(own); len(used) > 0 {
+		return slices.MinFunc(used, byExpiry), nil
+	}
+	return slices.MaxFunc(lowestCAs(own), byExpiry), nil // an old CA stays listed while it is being replaced
+}
+
+// lowestCAs leaves out the CAs that have issued another of the list. The intermediate is listed because clients need it.
+func lowestCAs(cas []*x509.Certificate) []*x509.Certificate {
+	lowest := slices.DeleteFunc(slices.Clone(cas), func(ca *x509.Certificate) bool {
+		return slices.ContainsFunc(cas, func(c *x509.Certificate) bool { return !bytes.Equal(c.RawSubject, ca.RawSubject) && issued(ca, c) })
+	})
+	if len(lowest) == 0 { // they have signed each other
+		return cas
+	}
+	return lowest
 }
 
 // verifiedPath returns the leaf of a chain, and the intermediates that lead to a root. A verifier ignores the others,

@@ -96,13 +96,31 @@ func CheckRoots(config *tls.Config, path string) error {
 	return nil
 }
 
-// ServerConfig returns a listener's configuration, which also refuses revoked certificates.
-func ServerConfig(info *transport.TLSInfo) (*tls.Config, error) {
+// ServerConfig returns a listener's configuration, which also refuses revoked certificates. It reports the CAs of
+// its clients to used, which may be nil.
+func ServerConfig(info *transport.TLSInfo, used *UsedCAs) (*tls.Config, error) {
 	base, err := info.ServerConfig()
 	if err != nil {
 		return nil, err
 	}
-	info.ConfigureCRLVerification(base)
+	var revoked *crlFile
+	if info.CRLFile != "" {
+		revoked = &crlFile{path: info.CRLFile}
+		_, err := revoked.read()
+		if err != nil {
+			return nil, err
+		}
+	}
+	base.VerifyConnection = func(state tls.ConnectionState) error { // also for a resumed session
+		if revoked != nil {
+			err := revoked.check(state.PeerCertificates)
+			if err != nil {
+				return err
+			}
+		}
+		used.observe(state.VerifiedChains)
+		return nil
+	}
 	if info.TrustedCAFile == "" {
 		return base, nil
 	}

@@ -115,7 +115,7 @@ func TestServer(t *testing.T) {
 	must(t, err)
 	must(t, os.WriteFile(info.CRLFile, crl, 0o600))
 	must(t, os.WriteFile(info.TrustedCAFile, a.certPEM, 0o600))
-	config, err := ServerConfig(&info)
+	config, err := ServerConfig(&info, nil)
 	must(t, err)
 	s := serve(t, config)
 	// The clients resume sessions, which must not outlive their CA.
