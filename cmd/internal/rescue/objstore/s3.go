@@ -173,7 +173,7 @@ func newTransport(o S3Options) (http.RoundTripper, error) {
 		}
 		next = trust.Transport(t, file, nil)
 	}
-	return stallGuard{next, min(stallTimeoutMax, o.RetryTimeout/2)}, nil
+	return originGuard{stallGuard{next, min(stallTimeoutMax, o.RetryTimeout/2)}}, nil
 }
 
 func (s *S3) String() string { return strings.TrimSuffix(S3Scheme+s.bucket+"/"+s.prefix, "/") }

@@ -11,7 +11,9 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"net/http"
 
 	"github.com/minio/minio-go/v7"
 )
@@ -191,6 +193,13 @@ func (w *s3Writer) publish(request func() error) error {
 
 func (w *s3Writer) ownsObject() (bool, error) {
 	info, err := w.store.client().StatObject(w.ctx, w.store.bucket, w.key, minio.StatObjectOptions{})
+	if minio.ToErrorResponse(err).StatusCode == http.StatusNotFound { // only a response with a body shows that S3 sent it
+		var body io.ReadCloser
+		body, info, _, err = w.store.client().GetObject(w.ctx, w.store.bucket, w.key, minio.GetObjectOptions{})
+		if err == nil {
+			err = body.Close()
+		}
+	}
 	return err == nil && info.Metadata.Get(writerHeader) == w.token, err
 }
 
