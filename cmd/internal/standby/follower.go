@@ -39,6 +39,7 @@ type follower struct {
 	s      *Service
 	source *changes.Source
 	writer *writer
+	gate   usersGate
 
 	stream   atomic.Pointer[changes.Stream]
 	step     atomic.Pointer[step]
@@ -69,7 +70,7 @@ func (s *Service) follow(ctx context.Context) error {
 		}
 	})
 	f := &follower{s: s}
-	err := f.run(run)
+	err := f.run(run, ctx)
 	switch {
 	case changes.IsFinal(err) || errors.Is(err, errTooLarge):
 		return f.fail(ctx, err)
@@ -95,7 +96,8 @@ func (f *follower) fail(ctx context.Context, cause error) error {
 	return err
 }
 
-func (f *follower) run(ctx context.Context) (err error) {
+// run follows until ctx ends. A forced promotion ends ctx, but not service.
+func (f *follower) run(ctx, service context.Context) (err error) {
 	s := f.s
 	if level := s.cfg.Peers.Table().Level; level < pdpb.LevelImport {
 		return fmt.Errorf("a standby needs cluster version %d, and has %d: start all members, without --hold-cluster-version", pdpb.LevelImport, level)
@@ -137,7 +139,12 @@ func (f *follower) run(ctx context.Context) (err error) {
 	group.Go(func() error { return f.followCompaction(ctx) })
 	group.Go(func() error { return f.followMembers(ctx) })
 	group.Go(func() error { return f.logProblems(ctx) })
-	return group.Wait()
+	err = group.Wait()
+	lost := f.importReceived(service, stream)
+	if lost != nil {
+		s.cfg.Logger.Warn("failed to import the last revisions that the source has sent", zap.Error(lost))
+	}
+	return err
 }
 
 // resume continues after the applied revision, which is the cursor.
@@ -181,12 +188,19 @@ func (f *follower) write(ctx context.Context, list []changes.Revision, through m
 func (f *follower) followKeys(ctx context.Context, stream *changes.Stream) error {
 	for {
 		list, err := stream.Next(ctx, importBytes)
+		if err != nil {
+			return err
+		}
+		last := list[len(list)-1].Number
+		f.gate.held = list
+		err = f.confirmUsers(ctx, last)
 		if err == nil {
-			err = f.write(ctx, list, list[len(list)-1].Number, false)
+			err = f.write(ctx, list, last, false)
 		}
 		if err != nil {
 			return err
 		}
+		f.gate.held = nil
 	}
 }
 

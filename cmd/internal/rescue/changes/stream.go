@@ -102,6 +102,13 @@ func (s *Source) FollowHead(ctx context.Context, o SpoolOptions) (*Stream, error
 // Start returns the revision after which the stream began.
 func (st *Stream) Start() mvcc.Revision { return st.start }
 
+// Received returns the last revision that Next can return without waiting for the source.
+func (st *Stream) Received() mvcc.Revision {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.received
+}
+
 // Close ends the stream and removes its spool.
 func (st *Stream) Close() error {
 	st.tasks.Close()

@@ -3,10 +3,7 @@ package standby
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,9 +14,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/emptypb"
 
 	"braid/cmd/tests/etcdbin"
 	tc "braid/cmd/tests/testcluster"
@@ -171,37 +165,5 @@ func TestForceNamesUnknownLeases(t *testing.T) {
 
 // startLeaselessProxy forwards to the source all calls but those about leases, and returns its URL.
 func startLeaselessProxy(t *testing.T, source *cluster) string {
-	conn := tc.Conn(t, source.Nodes[0].Endpoint())
-	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, in grpc.ServerStream) error {
-		method, _ := grpc.MethodFromServerStream(in)
-		if strings.HasPrefix(method, "/etcdserverpb.Lease/") {
-			return status.Error(codes.Unavailable, "no leases")
-		}
-		out, err := conn.NewStream(in.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, method)
-		if err != nil {
-			return err
-		}
-		go func() {
-			// An empty message keeps all fields as unknown ones.
-			for m := new(emptypb.Empty); in.RecvMsg(m) == nil && out.SendMsg(m) == nil; m = new(emptypb.Empty) {
-			}
-			_ = out.CloseSend() // never fails
-		}()
-		for {
-			m := new(emptypb.Empty)
-			if err := out.RecvMsg(m); errors.Is(err, io.EOF) {
-				return nil
-			} else if err != nil {
-				return err
-			}
-			if err := in.SendMsg(m); err != nil {
-				return err
-			}
-		}
-	}))
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	tc.Must(t, err)
-	go server.Serve(listener)
-	t.Cleanup(server.Stop)
-	return "http://" + listener.Addr().String()
+	return startFilter(t, source, func(method string) bool { return strings.HasPrefix(method, "/etcdserverpb.Lease/") })
 }
