@@ -50,7 +50,7 @@ func (f *continuousFlags) register(cmd *cobra.Command) {
 	f.only.BoolVar(&o.NewTimeline, "new-timeline", false, "with --continuous: accept a cluster that was restored or replaced since the last run")
 	f.only.BoolVar(&o.NewRepository, "new-repository", false, "with --continuous: accept a DEST that has become empty, or has another or an older repository than at the last run")
 	f.only.BoolVar(&o.RequireRepository, "require-repository", false, "with --continuous: refuse an empty DEST, even if no earlier run is known")
-	f.only.StringVar(&o.WorkDir, "work-dir", "", "with --continuous: directory for changes that wait for DEST, etcd's snapshots, and the record of the last run (default: $TMPDIR or /tmp)")
+	f.only.StringVar(&o.WorkDir, "work-dir", "", "with --continuous: directory for changes that wait for DEST, etcd's snapshots, and the record of the last run (default: $TMPDIR or /tmp, and ~/.local/state/braid for what the next run needs)")
 	f.only.StringVar(&f.metrics, "listen-metrics", "", "with --continuous: HOST:PORT on which to serve /metrics")
 	cmd.Flags().AddFlagSet(f.only)
 	cmd.Flags().BoolVar(&f.enabled, "continuous", false, "keep backing up every revision, for point-in-time restores")
@@ -88,9 +88,6 @@ func (f *continuousFlags) check() error {
 func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest destination, rangeBytes int64) (err error) {
 	o := f.options
 	o.Store, o.Location, o.Keys, o.RangeBytes = dest.store, dest.location, dest.keys, rangeBytes
-	if o.WorkDir == "" {
-		o.WorkDir = os.TempDir()
-	}
 	var closeLog func()
 	if o.Logger, closeLog, err = config.Default().BuildLogger(); err != nil {
 		return err
@@ -99,6 +96,10 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 	var flushLog func()
 	o.Logger, flushLog = logbudget.Limit(o.Logger)
 	defer flushLog()
+	o.StateDir = o.WorkDir
+	if o.WorkDir == "" {
+		o.WorkDir, o.StateDir = os.TempDir(), continuous.DefaultStateDir(o.Logger)
+	}
 	client.sharedCredentials = sync.OnceValues(func() (credentials.TransportCredentials, error) { return client.credentials(o.Logger) })
 	if o.Source, err = client.openSource(); err != nil {
 		return err

@@ -87,13 +87,22 @@ type Cursor struct {
 	Deletes uint64 `json:"deletes,string"`
 	// Compacted says that the deletions may be incomplete.
 	Compacted bool `json:"compacted,omitempty"`
+	// Shape is like Puts, but of versions and leases only, so it says nothing of keys and values. Zero may mean unknown.
+	Shape uint64 `json:"shape,string,omitempty"`
+	// Secret names the secret of Conceal, or is zero.
+	Secret uint64 `json:"secret,string,omitempty"`
 }
 
 // Add includes a change of the cursor's revision.
 func (c *Cursor) Add(v *mvcc.Version) {
 	b := pdpb.AppendBytes(make([]byte, 0, 128), v.Key)
+	keyBytes := len(b)
 	for _, n := range [...]int64{int64(v.Create), v.Version, v.Lease} {
 		b = binary.AppendVarint(b, n)
+	}
+	if !v.Tombstone() {
+		shape := sha256.Sum256(b[keyBytes:])
+		c.Shape += binary.BigEndian.Uint64(shape[:])
 	}
 	h := sha256.New()
 	h.Write(b)
@@ -107,6 +116,9 @@ func (c *Cursor) Add(v *mvcc.Version) {
 
 // Matches reports whether two cursors describe the same revision, as far as both know it.
 func (c Cursor) Matches(o Cursor) bool {
+	if c.Secret != o.Secret {
+		return c.Revision == o.Revision && (c.Shape == o.Shape || c.Shape == 0 || o.Shape == 0)
+	}
 	return c.Revision == o.Revision && c.Puts == o.Puts && (c.Deletes == o.Deletes || c.Compacted || o.Compacted)
 }
 

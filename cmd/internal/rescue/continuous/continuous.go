@@ -5,7 +5,9 @@
 package continuous
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"sync"
@@ -50,8 +52,9 @@ type Options struct {
 	NewRepository, RequireRepository bool
 	// Location names the store the same way in every run.
 	Location string
-	// WorkDir takes the record of the last run, the spool, and the snapshots and backlog of an etcd.
-	WorkDir string
+	// WorkDir takes the spool, and the snapshots and backlog of an etcd. StateDir takes what a run leaves to the next.
+	WorkDir, StateDir string
+
 	Metrics prometheus.Registerer
 	Logger  *zap.Logger
 }
@@ -65,6 +68,15 @@ type service struct {
 	sweep   chan struct{}
 	lastRun lastRun
 	unsaved sync.Once
+	synced  bool // lastRun, in this run
+	saved   savedSpool
+	secret  string // see runRecord
+	// uploading is what the uploader has taken from the spool and not committed, and the end that this continues.
+	uploading struct {
+		sync.Mutex
+		updates []repository.Update
+		after   logEnd
+	}
 	// damaged asks for a full backup, because the existing ones may not reach the newest revision.
 	damaged atomic.Bool
 	// denied says that the source has denied some request, and the log does not say so yet (J12).
@@ -81,7 +93,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	if err := removeAbandoned(o.WorkDir); err != nil {
 		o.Logger.Warn("failed to remove the snapshots of earlier runs", zap.Error(err))
 	}
-	s := &service{Options: o, sweep: make(chan struct{}, 1), lastRun: newLastRun(o.WorkDir, o.Location)}
+	s := &service{Options: o, sweep: make(chan struct{}, 1), lastRun: lastRun(statePath(o, "repository")), saved: savedSpool(statePath(o, "spool"))}
 	s.spool = newSpool(spool.Options{MemoryBytes: 16 << 20, Dir: o.WorkDir, Free: s.freeBeyond(0)})
 	defer func() { err = errors.Join(err, s.spool.Close()) }()
 	s.metrics = newMetrics(s.spool)
@@ -101,8 +113,11 @@ func Run(ctx context.Context, o Options) (err error) {
 	defer stop()
 	uploaded := make(chan error, 1)
 	tasks.Go(s.runSweeps)
-	tasks.Go(func(ctx context.Context) {
-		uploaded <- s.upload(ctx)
+	uploading, stopUpload := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopUpload()
+	s.markStored()
+	tasks.Go(func(context.Context) {
+		uploaded <- s.upload(uploading)
 		stop()
 	})
 	if err = s.record(recording, start); errors.Is(err, context.Canceled) && recording.Err() != nil {
@@ -118,8 +133,12 @@ func Run(ctx context.Context, o Options) (err error) {
 		select {
 		case uploadErr = <-uploaded:
 		case <-time.After(stopGrace):
-			uploadErr = errors.New("stopped before the newest changes were stored; the next run reads them from the source again")
+			uploadErr = errors.New("stopped before the newest changes were stored")
 		}
+	}
+	stopUpload()
+	if uploadErr != nil && !errors.Is(uploadErr, repository.ErrSuperseded) { // a successor has continued the log
+		uploadErr = errors.Join(uploadErr, s.saveSpool())
 	}
 	return errors.Join(err, uploadErr)
 }
@@ -130,8 +149,9 @@ func (s *service) claim(ctx context.Context) (start, error) {
 	if err != nil {
 		s.Logger.Warn("failed to read which repository the last run used", zap.Error(err))
 	}
+	s.secret = cmp.Or(known.Secret, rand.Text())
 	accept := func(found repository.Identity) error {
-		if err := found.Follows(known); err != nil && (s.RequireRepository && found.Sequence == 0 || known.Sequence > 0 && !s.NewRepository) {
+		if err := found.Follows(known.Identity); err != nil && (s.RequireRepository && found.Sequence == 0 || known.Sequence > 0 && !s.NewRepository) {
 			return fmt.Errorf("%s: %w", s.Store, err)
 		}
 		return nil
@@ -143,7 +163,8 @@ func (s *service) claim(ctx context.Context) (start, error) {
 	if err == nil {
 		err = accept(c.Identity)
 	}
-	if err == nil {
+	// Saved changes show that no other backup has run since, and matter most if the source is lost.
+	if err == nil && !s.saved.continues(c) {
 		_, err = s.plan(ctx, c.Last())
 	}
 	if err != nil {
@@ -156,6 +177,7 @@ func (s *service) claim(ctx context.Context) (start, error) {
 	s.writer, err = repository.Claim(ctx, s.Store, repository.WriterOptions{
 		Keys:      s.Keys,
 		Accept:    accept,
+		Conceal:   s.conceal,
 		Retention: repository.Retention{Period: s.Retention, FullsMin: int(s.Retention / s.FullInterval)},
 		Retry: func(ctx context.Context, err error) error {
 			retrying("failed to update the repository; spooling changes and retrying", err)
@@ -181,12 +203,25 @@ func (s *service) claim(ctx context.Context) (start, error) {
 		s.Logger.Warn("the repository was last written by an older release; assuming that it is the last run's", location)
 	}
 	s.remember()
-	return s.plan(ctx, s.writer.Catalog().Last())
+	err = s.storeSaved(ctx)
+	if err != nil {
+		return start{}, err
+	}
+	last := s.writer.Catalog().Last()
+	at, err := s.plan(ctx, last)
+	if at.continues && last.Tip.Cursor.Concealed() && !last.Tip.Cursor.ConcealedWith(s.secret) {
+		// If the source was restored to a history that differs only in keys or values, later points are still right.
+		s.Logger.Info("cannot compare the last revision's keys and values without the last run's record; taking a new full backup")
+		s.damaged.Store(true)
+	}
+	return at, err
 }
 
 // remember records the newest checkpoint for the next run.
 func (s *service) remember() {
-	if err := s.lastRun.save(s.writer.Catalog().Identity); err != nil {
+	err := s.lastRun.save(runRecord{s.writer.Catalog().Identity, s.secret}, !s.synced)
+	s.synced = s.synced || err == nil
+	if err != nil {
 		s.unsaved.Do(func() {
 			s.Logger.Warn("failed to record the repository; the next run may not notice if it is missing or replaced", zap.Error(err))
 		})
@@ -216,7 +251,7 @@ func (s *service) reportDamage(err error) {
 // upload commits the spool until it has ended.
 func (s *service) upload(ctx context.Context) error {
 	for {
-		updates, err := s.spool.Take(ctx, uploadBytes)
+		updates, err := s.takeUpload(ctx)
 		if errors.Is(err, errRecorded) {
 			return nil
 		} else if err != nil {
@@ -225,6 +260,7 @@ func (s *service) upload(ctx context.Context) error {
 		if err := s.writer.Append(ctx, updates); err != nil {
 			return err
 		}
+		s.markStored()
 		s.remember()
 		for _, u := range updates {
 			if f := u.Full; f != nil {
@@ -239,6 +275,24 @@ func (s *service) upload(ctx context.Context) error {
 			task.Wake(s.sweep)
 		}
 	}
+}
+
+// takeUpload takes nothing once ctx has ended, because the rest belongs to saveSpool.
+func (s *service) takeUpload(ctx context.Context) (_ []repository.Update, err error) {
+	s.uploading.Lock()
+	defer s.uploading.Unlock()
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	s.uploading.updates, err = s.spool.Take(ctx, uploadBytes)
+	return s.uploading.updates, err
+}
+
+// markStored notes that the repository has all that was taken from the spool.
+func (s *service) markStored() {
+	s.uploading.Lock()
+	defer s.uploading.Unlock()
+	s.uploading.updates, s.uploading.after = nil, endOf(s.writer.Catalog())
 }
 
 // runSweeps deletes what the retention, failed full backups and earlier runs have left.

@@ -87,7 +87,25 @@ func (s *service) plan(ctx context.Context, last *repository.Log) (start, error)
 	if err != nil {
 		return start{}, fmt.Errorf("failed to read the source: %w", err)
 	}
-	return decide(last, o, s.NewTimeline)
+	if last == nil || !last.Tip.Cursor.Concealed() {
+		return decide(last, o, s.NewTimeline)
+	}
+	plain := o.cursor
+	o.cursor = plain.Conceal(s.secret)
+	at, err := decide(last, o, s.NewTimeline)
+	if at.continues { // the stream needs the plain cursor
+		at.last = new(*last)
+		at.last.Tip.Cursor = plain
+	}
+	return at, err
+}
+
+// conceal returns a cursor as the catalog may show it. The catalog of an encrypted repository is not encrypted.
+func (s *service) conceal(c changes.Cursor) changes.Cursor {
+	if !s.Keys.Encrypts() {
+		return c
+	}
+	return c.Conceal(s.secret)
 }
 
 func (s *service) observe(ctx context.Context, last *repository.Log) (o observed, err error) {

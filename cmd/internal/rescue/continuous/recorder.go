@@ -254,6 +254,7 @@ func (r *recorder) seal() error {
 		return err
 	}
 	r.log.Tip = u.Tip
+	u.Tip.Cursor = r.conceal(u.Tip.Cursor)
 	r.spool.put(u)
 	return nil
 }

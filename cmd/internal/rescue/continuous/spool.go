@@ -13,7 +13,8 @@ import (
 // errRecorded ends the spool.
 var errRecorded = errors.New("no update follows")
 
-// updateSpool holds updates until they are stored. Only their segments go to disk. After a crash, the source has them.
+// updateSpool holds updates until they are stored. Only their segments go to disk. A run that stops saves
+// them. After a crash, the source has them.
 type updateSpool struct {
 	*spool.Queue[repository.Update]
 }

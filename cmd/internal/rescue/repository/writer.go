@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/rescue/objstore"
 )
 
@@ -43,6 +44,8 @@ type WriterOptions struct {
 	Report func(error)
 	// Accept can refuse what Claim has found, before anything is written. An empty store has the zero Identity.
 	Accept func(Identity) error
+	// Conceal replaces each cursor that Claim has found. Releases up to 0.8 stored plain ones beside encrypted data.
+	Conceal func(changes.Cursor) changes.Cursor
 	// Now is the clock for the retention while the store is full.
 	Now func() time.Time
 
@@ -116,6 +119,9 @@ func Claim(ctx context.Context, s objstore.Store, o WriterOptions) (w *Writer, e
 		}
 		if err != nil {
 			return nil, err
+		}
+		for i := 0; i < len(c.Logs) && o.Conceal != nil; i++ {
+			c.Logs[i].Tip.Cursor = o.Conceal(c.Logs[i].Tip.Cursor)
 		}
 		w = newWriter(s, c, o)
 		if err = w.claim(ctx); err == nil {

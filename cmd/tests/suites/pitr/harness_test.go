@@ -112,7 +112,7 @@ func newRepository(t *testing.T) *repository {
 
 func (r *repository) command(name string, args ...string) *tc.Command {
 	cmd := bounds.Prepare(r.t, cmp.Or(r.bin, tc.Braid(r.t)), slices.Concat([]string{name, r.location}, r.flags, args)...)
-	cmd.Cmd.Env = append([]string{"TMPDIR=" + r.t.TempDir()}, r.env...)
+	cmd.Cmd.Env = append([]string{"TMPDIR=" + r.t.TempDir(), "HOME=" + r.t.TempDir()}, r.env...)
 	return cmd.Start()
 }
 
