@@ -79,6 +79,9 @@ func (s *Server) checkCall(ctx context.Context, kind, method string, req any) er
 	if err := s.checkMetadata(ctx, kind); err != nil {
 		return err
 	}
+	if err := s.loss.admit(ctx, method, req); err != nil {
+		return err
+	}
 	if g := s.cfg.Guard; g != nil {
 		if err := g.Admit(ctx, method, req); err != nil {
 			return err

@@ -131,7 +131,7 @@ func (c *call) begin(req any) error {
 		return err
 	}
 	if c.locks {
-		ctx = s.asSender(ctx)
+		ctx = s.loss.bound(s.asSender(ctx), c.name)
 	}
 	if put, ok := req.(*pb.PutRequest); !ok || put.PrevKv {
 		c.memory.Context = ctx
@@ -146,6 +146,9 @@ func (c *call) begin(req any) error {
 // finish records the handler's result, and returns what gRPC is to send.
 func (c *call) finish(resp any, err error) (any, error) {
 	s, ctx := c.s, c.in.ctx
+	if c.locks {
+		err = s.loss.explain(ctx, c.name, err)
+	}
 	if req, ok := c.req.(proto.Message); ok && c.times != nil && c.slot.taken {
 		c.account(req, resp, err)
 	}

@@ -142,6 +142,8 @@ type Config struct {
 	ExportLocal func(context.Context, router.Export) (int64, error)
 	// DiskHealth returns an error while the disk is stalled, which fails /health and /readyz. Optional.
 	DiskHealth func() error
+	// DataLost ends when the member's files have been deleted. It then serves only what saves its data. Optional.
+	DataLost context.Context
 
 	// ServerOptions are added to gRPC's, for keepalive parameters say.
 	ServerOptions []grpc.ServerOption
@@ -257,6 +259,7 @@ type Server struct {
 	rpcs       *rpcMetrics
 	streams    map[string]*rpcCounters // by full method; fixed once served
 	health     *health.Server
+	loss       dataLoss
 	http       *http.Server
 	routes     *http.ServeMux
 	json       *grpc.ClientConn
@@ -345,6 +348,7 @@ func (s *Server) buildGRPC() error {
 	if s.cfg.Auth != nil {
 		pb.RegisterAuthServer(services, authServer{s: s})
 	}
+	s.loss = dataLoss{s.cfg.DataLost, s.isRootOnly}
 	s.health = health.NewServer()
 	healthpb.RegisterHealthServer(services, s.health)
 	if s.cfg.Register != nil {

@@ -38,8 +38,9 @@ func (s *Server) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 		if usesLocks(name) {
 			c.ctx = s.asSender(ctx)
 		}
+		c.ctx = s.loss.bound(c.ctx, name)
 		err = handler(srv, c)
-		err = cmp.Or(c.ended(), err)
+		err = cmp.Or(c.ended(), s.loss.explain(ctx, name, err))
 	}
 	if s.streams[name] != nil {
 		s.audit(ctx, user, name, c.req, nil, err)

@@ -78,6 +78,7 @@ ci:
     skips: slow or timing-dependent|needs -(cost|keys)
     limit: 15m
   - name: comparisons
+    needs: [program fuse-overlayfs]
     run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./suites/differential ./suites/process ./history ./suites/soak
     skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback|needs -power-cuts
     limit: 20m
@@ -289,7 +290,7 @@ release:
     run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/operatorday
     limit: 40m
   - name: process
-    needs: [root]
+    needs: [root, program fuse-overlayfs]
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/process ./history ./suites/soak ./suites/differential ./suites/secrets
     skips: needs -power-cuts
     limit: 1h

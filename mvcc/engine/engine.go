@@ -183,6 +183,8 @@ type Engine struct {
 
 	gc        gcLimits
 	importSeq atomic.Uint64 // names of import folders
+
+	Needed *NeededFiles
 }
 
 var _ mvcc.Store = (*Engine)(nil)
@@ -205,9 +207,13 @@ func Open(o Options) (*Engine, error) {
 	if err := removeImports(o.FS, o.Dir); err != nil {
 		return nil, err
 	}
-	e := &Engine{o: o, fatal: make(chan struct{}), separation: newSeparation(), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
+	needed, err := trackNeeded(o.FS, o.Dir)
+	if err != nil {
+		return nil, err
+	}
+	e := &Engine{o: o, Needed: needed, fatal: make(chan struct{}), separation: newSeparation(), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
 	e.migration.upgraded.Store(upgraded)
-	e.o.FS = timedFS{withSpace(o.FS, o.Space), &e.diskOps}
+	e.o.FS = timedFS{withSpace(needed, o.Space), &e.diskOps}
 	e.pressure.growing.Store(true)
 	e.pacer = newPacer(o.MemTableBytes, func() bool { return o.MayPace != nil && o.MayPace() && !e.spaceIsShort() })
 	e.notify.init(e.onNotify)

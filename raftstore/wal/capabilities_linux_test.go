@@ -4,8 +4,4 @@ package wal
 var (
 	_ CacheDropper = osFile{}
 	_ CacheDropper = (*directFile)(nil)
-
-	_ unlinkDetector = osFile{}
-	_ unlinkDetector = (*directFile)(nil)
-	_ unlinkDetector = noSyncFile{}
 )

@@ -89,6 +89,6 @@
 // the restart the segments are synced and their cached pages dropped before they are read: the kernel
 // may wrongly take unwritten pages for clean (CacheDropper).
 //
-// Deletion. Writes to a deleted file succeed, and are lost when it is closed. The writer therefore counts the
-// head's links between each sync and its acknowledgement (Gone).
+// Deletion. Writes to a deleted file succeed, and are lost when it is closed. Between each sync and its
+// acknowledgement, the writer therefore checks that the head's name still leads to what it wrote (Gone).
 package wal

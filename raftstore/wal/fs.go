@@ -24,6 +24,8 @@ type FS interface {
 	// Rename gives a file a new name. An open File stays valid.
 	Rename(oldName, newName string) error
 	Remove(name string) error
+	// Inode returns the number of the file that has a name, or fs.ErrNotExist. It is called after every sync.
+	Inode(name string) (uint64, error)
 	// List returns the base names of the files in dir, in any order.
 	List(dir string) ([]string, error)
 	// SyncDir makes the names in dir durable.
@@ -46,12 +48,6 @@ type File interface {
 	// Preallocate reserves size bytes and makes the file that long; it reads as zeros.
 	Preallocate(size int64) error
 	Size() (int64, error)
-}
-
-// unlinkDetector is an optional interface of File.
-type unlinkDetector interface {
-	// Unlinked reports whether the open file provably has no name any more. A renamed file still has one.
-	Unlinked() (bool, error)
 }
 
 // CacheDropper is an optional interface of File.

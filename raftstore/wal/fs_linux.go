@@ -10,8 +10,8 @@ import (
 
 // openDirect opens a file once more for writes past the page cache; nil when the system does not say that
 // single sectors can be written so (Linux before 6.1, tmpfs, disks with sectors of 4096 bytes).
-func openDirect(name string) *os.File {
-	f, err := os.OpenFile(name, os.O_WRONLY|syscall.O_DIRECT, 0)
+func openDirect(dir Dir, name string) *os.File {
+	f, err := dir.OpenFile(name, os.O_WRONLY|syscall.O_DIRECT, 0)
 	if err != nil {
 		return nil
 	}
@@ -56,14 +56,4 @@ func (f osFile) DropCache() error {
 		return err
 	}
 	return os.NewSyscallError("fadvise", unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
-}
-
-// linkCount asks for no timestamp and no fresh attributes: either can cost a write or a round trip to a file server.
-func linkCount(fd int) (uint64, error) {
-	var stx unix.Statx_t
-	err := unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_NLINK, &stx)
-	if err == nil && stx.Mask&unix.STATX_NLINK != 0 {
-		return uint64(stx.Nlink), nil
-	}
-	return statLinkCount(fd) // Linux before 4.11, or a seccomp profile without statx
 }

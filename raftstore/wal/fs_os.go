@@ -11,12 +11,45 @@ import (
 )
 
 // OS is the operating system's file system. It writes with direct IO where that is available.
-var OS FS = osFS{direct: true}
+var OS = NewFS(byPath{}, true)
 
 // CachedOS is OS with all writes in the page cache: for a log that is not synced.
-var CachedOS FS = osFS{}
+var CachedOS = NewFS(byPath{}, false)
 
-type osFS struct{ direct bool }
+// Dir resolves the paths of a log's files. Its methods are those of package os, and FS.Inode.
+type Dir interface {
+	OpenFile(name string, flag int, perm os.FileMode) (*os.File, error)
+	Rename(oldName, newName string) error
+	Remove(name string) error
+	Inode(name string) (uint64, error)
+}
+
+// NewFS returns the operating system's file system as dir reaches it, with direct IO if that is set and available.
+func NewFS(dir Dir, direct bool) FS { return osFS{dir, direct} }
+
+type osFS struct {
+	Dir
+	direct bool
+}
+
+// byPath resolves each path anew.
+type byPath struct{}
+
+func (byPath) OpenFile(name string, flag int, perm os.FileMode) (*os.File, error) {
+	return os.OpenFile(name, flag, perm)
+}
+
+func (byPath) Rename(oldName, newName string) error { return os.Rename(oldName, newName) }
+
+func (byPath) Remove(name string) error { return os.Remove(name) }
+
+func (byPath) Inode(name string) (uint64, error) {
+	info, err := os.Stat(name)
+	if err != nil {
+		return 0, err
+	}
+	return info.Sys().(*syscall.Stat_t).Ino, nil
+}
 
 // readOnlyFS lets a Reader work on a read-only mount.
 type readOnlyFS struct{ osFS }
@@ -26,22 +59,22 @@ func (readOnlyFS) Open(name string) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return osFile{File: f}, nil
+	return osFile{f}, nil
 }
 
-func (osFS) MkdirAll(dir string) error {
+func (fs osFS) MkdirAll(dir string) error {
 	if _, err := os.Stat(dir); err == nil {
 		return nil
 	}
 	if parent := filepath.Dir(dir); parent != dir {
-		if err := (osFS{}).MkdirAll(parent); err != nil {
+		if err := fs.MkdirAll(parent); err != nil {
 			return err
 		}
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	return osFS{}.SyncDir(filepath.Dir(dir))
+	return osFS{Dir: byPath{}}.SyncDir(filepath.Dir(dir))
 }
 
 func (fs osFS) Create(name string) (File, error) { return fs.open(name, os.O_CREATE|os.O_TRUNC) }
@@ -49,25 +82,26 @@ func (fs osFS) Create(name string) (File, error) { return fs.open(name, os.O_CRE
 func (fs osFS) Open(name string) (File, error) { return fs.open(name, 0) }
 
 func (fs osFS) open(name string, flag int) (File, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|flag, 0o600)
+	f, err := fs.OpenFile(name, os.O_RDWR|flag, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	file := newOSFile(f)
+	file := osFile{f}
 	if fs.direct {
-		if d := openDirect(name); d != nil {
+		if d := openDirect(fs.Dir, name); d != nil {
 			return &directFile{osFile: file, direct: d}, nil
 		}
 	}
 	return file, nil
 }
 
-func (osFS) Rename(oldName, newName string) error { return os.Rename(oldName, newName) }
-
-func (osFS) Remove(name string) error { return os.Remove(name) }
-
-func (osFS) List(dir string) ([]string, error) {
-	ents, err := os.ReadDir(dir)
+func (fs osFS) List(dir string) ([]string, error) {
+	d, err := fs.OpenFile(dir, os.O_RDONLY, 0)
+	if err != nil {
+		return nil, err
+	}
+	ents, err := d.ReadDir(-1)
+	err = errors.Join(err, d.Close())
 	if err != nil {
 		return nil, err
 	}
@@ -80,8 +114,8 @@ func (osFS) List(dir string) ([]string, error) {
 	return names, nil
 }
 
-func (osFS) SyncDir(dir string) error {
-	d, err := os.Open(dir)
+func (fs osFS) SyncDir(dir string) error {
+	d, err := fs.OpenFile(dir, os.O_RDONLY, 0)
 	if err != nil {
 		return err
 	}
@@ -92,8 +126,8 @@ func (osFS) SyncDir(dir string) error {
 	return err
 }
 
-func (osFS) Lock(name string) (io.Closer, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
+func (fs osFS) Lock(name string) (io.Closer, error) {
+	f, err := fs.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
@@ -106,40 +140,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	return f, nil
 }
 
-type osFile struct {
-	*os.File
-	counted bool // it had a link when it was opened; some FUSE and SMB file systems report none for any file
-}
-
-func newOSFile(f *os.File) osFile {
-	links, err := countLinks(f)
-	return osFile{File: f, counted: err == nil && links > 0}
-}
-
-// Unlinked implements unlinkDetector.
-func (f osFile) Unlinked() (bool, error) {
-	if !f.counted {
-		return false, nil
-	}
-	links, err := countLinks(f.File)
-	return err == nil && links == 0, err
-}
-
-// countLinks is safe beside Close.
-func countLinks(f *os.File) (links uint64, err error) {
-	conn, err := f.SyscallConn()
-	if err != nil {
-		return 0, err
-	}
-	controlErr := conn.Control(func(fd uintptr) { links, err = linkCount(int(fd)) })
-	return links, errors.Join(controlErr, err)
-}
-
-func statLinkCount(fd int) (uint64, error) {
-	var st syscall.Stat_t
-	err := syscall.Fstat(fd, &st)
-	return uint64(st.Nlink), os.NewSyscallError("fstat", err)
-}
+type osFile struct{ *os.File }
 
 func (f osFile) Sync() error { return datasync(f.File) }
 

@@ -8,6 +8,4 @@ func datasync(f *os.File) error { return f.Sync() }
 
 func preallocate(f *os.File, size int64) error { return f.Truncate(size) }
 
-func openDirect(string) *os.File { return nil }
-
-func linkCount(fd int) (uint64, error) { return statLinkCount(fd) }
+func openDirect(Dir, string) *os.File { return nil }

@@ -1,20 +1,16 @@
 package wal
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
-	"os"
+	"io"
+	"io/fs"
 	"slices"
-	"time"
-
-	"go.uber.org/zap"
 )
 
-// linkCheckEvery is how long an idle log can miss its deletion. It is the default election timeout.
-const linkCheckEvery = time.Second
-
-// Gone returns the proof that the log, or a directory given to WatchDir, was deleted while it was open, or nil. From
-// then on the log acknowledges nothing, as on a disk that has stalled for good, but can be read. It does not call
+// Gone returns the proof that the log, or data without which it is of no use, was deleted while it was open, or nil.
+// From then on the log acknowledges nothing, as on a disk that has stalled for good, but can be read. It does not call
 // OnFatal, because the open files may be the last copy of the data. Gone does not block.
 func (l *Log) Gone() error {
 	if err := l.gone.Load(); err != nil {
@@ -23,59 +19,33 @@ func (l *Log) Gone() error {
 	return nil
 }
 
-// WatchDir makes the log count as gone once dir is deleted. It is for data without which the log is of no use.
-func (l *Log) WatchDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("wal: %w", err)
-	}
-	file := newOSFile(f)
+// SetGone records that a file which a restart would need is missing.
+func (l *Log) SetGone(path string) {
+	err := fmt.Errorf("%s was deleted while in use", path)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.watched = append(l.watched, file)
-	return nil
+	l.gone.CompareAndSwap(nil, &err)
+	l.wake.Signal()
 }
 
-// linkLoop finds the deletions that the writer does not: those of older segments, and those while it is idle.
-func (l *Log) linkLoop() {
-	tick := time.NewTicker(linkCheckEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-l.wrote:
-			return
-		case <-tick.C:
-		}
-		if err := l.checkLinks(); err != nil {
-			l.o.Logger.Warn("failed to check whether the WAL was deleted", zap.Error(err))
-		}
-	}
-}
-
-// checkLinks looks for a deleted file among those that a restart would need.
-func (l *Log) checkLinks() error {
+// FindMissing returns the path of a segment that the log needs and that someone has deleted, or "". The writer itself
+// checks only the segment that it has just written. An error proves nothing. FindMissing waits for the disk.
+func (l *Log) FindMissing() (string, error) {
 	l.mu.Lock()
-	segs, dirs := slices.Clone(l.segs), slices.Clone(l.watched)
+	segs := slices.Clone(l.segs)
 	l.mu.Unlock()
 	var errs []error
 	for _, s := range segs {
-		deleted, err := unlinked(s.file)
-		if (deleted || err != nil) && l.freedMeanwhile(s) {
-			continue // the log removes such segments itself
+		path := l.path(segmentName(s.num))
+		switch _, err := l.o.FS.Inode(path); {
+		case err == nil, l.freedMeanwhile(s): // the log renames and removes such segments itself
+		case errors.Is(err, fs.ErrNotExist):
+			return path, nil
+		default:
+			errs = append(errs, err)
 		}
-		if deleted {
-			l.setGone(l.path(segmentName(s.num)))
-		}
-		errs = append(errs, err)
 	}
-	for _, dir := range dirs {
-		deleted, err := dir.Unlinked()
-		if deleted {
-			l.setGone(dir.Name())
-		}
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
+	return "", errors.Join(errs...)
 }
 
 func (l *Log) freedMeanwhile(s *segment) bool {
@@ -84,32 +54,61 @@ func (l *Log) freedMeanwhile(s *segment) bool {
 	return s.dead
 }
 
-// checkHead runs between a batch's sync and its acknowledgement. An error proves nothing, and linkLoop reports it.
+// headName is the name under which a restart will look for the segment that is being written.
+type headName struct {
+	path  string
+	inode uint64 // to which it led last
+}
+
+// noteHead follows each change of the head.
+func (l *Log) noteHead() {
+	name := &l.w.name
+	name.path = l.path(segmentName(l.w.head.num))
+	name.inode, _ = l.o.FS.Inode(name.path) // after an error, checkHead finds the number by the content
+}
+
+// checkHead runs between a batch's sync and its acknowledgement, and checks that a restart would find the batch. Some
+// file systems change inode numbers by themselves, so the content decides whether another number is another file.
+// Other errors prove nothing, and FindMissing reports them.
 func (l *Log) checkHead() {
-	if deleted, err := unlinked(l.w.head.file); err == nil && deleted {
-		l.setGone(l.path(segmentName(l.w.head.num)))
+	name := &l.w.name
+	inode, err := l.o.FS.Inode(name.path)
+	if err == nil && inode == name.inode {
+		return
+	}
+	found := false
+	if err == nil {
+		found, err = l.holdsBatch(name.path)
+	}
+	switch {
+	case found:
+		name.inode = inode
+	case err == nil, errors.Is(err, fs.ErrNotExist):
+		l.SetGone(name.path)
 	}
 }
 
-func (l *Log) setGone(path string) {
-	err := fmt.Errorf("%s was deleted while in use", path)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.gone.CompareAndSwap(nil, &err)
-	l.wake.Signal()
+// holdsBatch reports whether the file at path has the header of the batch that was just written.
+func (l *Log) holdsBatch(path string) (bool, error) {
+	f, err := l.o.FS.Open(path)
+	if err != nil {
+		return false, err
+	}
+	header := make([]byte, batchHeaderBytes)
+	err = readFull(f, header, l.w.off)
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = nil
+	}
+	return bytes.Equal(header, l.w.buf[:batchHeaderBytes]), errors.Join(err, f.Close())
 }
 
 // failUnlessGone handles an error of the writer. Creating a segment fails in a deleted directory.
 func (l *Log) failUnlessGone(err error) {
-	checkErr := l.checkLinks()
+	missing, findErr := l.FindMissing()
+	if missing != "" {
+		l.SetGone(missing)
+	}
 	if l.Gone() == nil {
-		l.fail(errors.Join(err, checkErr))
+		l.fail(errors.Join(err, findErr))
 	}
-}
-
-func unlinked(f File) (bool, error) {
-	if d, ok := f.(unlinkDetector); ok {
-		return d.Unlinked()
-	}
-	return false, nil
 }

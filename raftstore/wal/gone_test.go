@@ -1,8 +1,11 @@
 package wal
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -63,59 +66,61 @@ func TestDeletedLogAcknowledgesNothing(t *testing.T) {
 	}
 }
 
-func TestIdleLogFindsDeletion(t *testing.T) {
-	t.Run("old segment", func(t *testing.T) {
-		t.Parallel()
-		d := openDiskLog(t, NoSync(nil))
-		for range 3 {
-			d.acknowledges(SegmentBytesMin/2, 0)
-		}
-		d.must(os.Remove(d.path(segmentName(d.Stats().Oldest))))
-		<-d.wrote
-		if d.Gone() == nil || d.acknowledges(1, 0) {
-			t.Error("the log goes on")
-		}
-	})
-	t.Run("watched directory", func(t *testing.T) {
-		t.Parallel()
-		d, dir := openDiskLog(t, NoSync(nil)), t.TempDir()
-		d.must(d.WatchDir(dir))
-		d.must(os.Remove(dir))
-		<-d.wrote
-		if d.Gone() == nil || d.acknowledges(1, 0) {
-			t.Error("the log goes on")
-		}
-	})
-}
-
-func TestNamedLogIsNotGone(t *testing.T) {
-	d, dir := openDiskLog(t, NoSync(nil)), t.TempDir()
-	d.must(d.WatchDir(dir))
-	for range 50 { // segments are recycled and removed
-		d.acknowledges(SegmentBytesMin/2, d.last)
-		d.must(d.checkLinks())
+func TestOldSegmentIsMissed(t *testing.T) {
+	d := openDiskLog(t, NoSync(nil))
+	for range 3 {
+		d.acknowledges(SegmentBytesMin/2, 0)
 	}
-	d.must(d.Trim(t.Context()))
-	d.must(os.Rename(d.dir, d.dir+".moved"))
-	d.must(os.Rename(dir, dir+".moved"))
-	d.must(d.checkLinks())
-	d.must(os.Rename(d.dir+".moved", d.dir))
-	if d.Gone() != nil {
-		t.Error(d.Gone())
+	oldest := d.path(segmentName(d.Stats().Oldest))
+	d.must(os.Remove(oldest))
+	if path, err := d.FindMissing(); path != oldest || err != nil {
+		t.Fatalf("found %q: %v", path, err)
+	}
+	d.SetGone(oldest)
+	if d.Gone() == nil || d.acknowledges(1, 0) {
+		t.Error("the log goes on")
 	}
 }
 
-// Some FUSE and SMB file systems report no links for any file.
-func TestUncountedLinksProveNothing(t *testing.T) {
-	f, err := os.Create(filepath.Join(t.TempDir(), "f"))
-	if err != nil {
-		t.Fatal(err)
+// A restore by rsync replaces each file with an older one of the same name.
+func TestReplacedHeadAcknowledgesNothing(t *testing.T) {
+	d := openDiskLog(t, OS)
+	d.acknowledges(1, 0)
+	head := d.path(segmentName(d.Stats().Head))
+	content, err := os.ReadFile(head)
+	d.must(err)
+	d.must(os.WriteFile(head+".copy", content, 0o600))
+	d.must(os.Rename(head+".copy", head))
+	if d.acknowledges(1, 0) || d.Gone() == nil {
+		t.Error("the log goes on")
 	}
-	defer f.Close()
-	if err := os.Remove(f.Name()); err != nil {
-		t.Fatal(err)
+}
+
+// unsteadyFS reports a new inode number or an error each time, as FUSE and network file systems may.
+type unsteadyFS struct {
+	FS
+	calls atomic.Uint64
+}
+
+func (f *unsteadyFS) Inode(name string) (uint64, error) {
+	_, err := f.FS.Inode(name)
+	calls := f.calls.Add(1)
+	if calls%3 == 0 {
+		err = syscall.ESTALE
 	}
-	if deleted, err := newOSFile(f).Unlinked(); deleted || err != nil {
-		t.Errorf("a file that never had a link counts as deleted: %v, %v", deleted, err)
+	return calls, err
+}
+
+func TestIntactLogIsNotGone(t *testing.T) {
+	for name, fs := range map[string]FS{"steady": NoSync(nil), "unsteady": &unsteadyFS{FS: OS}} {
+		d := openDiskLog(t, fs)
+		for range 50 { // segments are recycled and removed
+			if !d.acknowledges(SegmentBytesMin/2, d.last) {
+				t.Fatalf("%s: %v", name, d.Err())
+			}
+			if path, err := d.FindMissing(); path != "" || err != nil && !errors.Is(err, syscall.ESTALE) {
+				t.Fatalf("%s: found %q: %v", name, path, err)
+			}
+		}
 	}
 }

@@ -148,7 +148,6 @@ type Log struct {
 	segs             []*segment // live ones, oldest first; the last is the head
 	spares           []*segment // freed, for the next new ones
 	barrier          *barrier   // for the writer's next turn
-	watched          []osFile   // see WatchDir
 	stats            Stats
 
 	w        writer
@@ -214,12 +213,10 @@ func Open(dir string, o Options) (*Log, error) {
 		return nil, errors.Join(err, l.closeFiles())
 	}
 	l.nextBytes.Store(min(max(alignUp(l.w.head.size, blockBytes), o.FirstSegmentBytes), o.SegmentBytes))
+	l.noteHead()
 	num := l.w.head.num + 1
 	l.workers.Go(func() { l.prepareLoop(num) })
 	l.workers.Go(l.rewriteLoop)
-	if _, ok := l.w.head.file.(unlinkDetector); ok {
-		l.workers.Go(l.linkLoop)
-	}
 	go func() {
 		defer close(l.wrote)
 		l.writeLoop()
@@ -363,13 +360,7 @@ func (l *Log) Close() error {
 	return l.closeErr
 }
 
-func (l *Log) closeFiles() error {
-	err := errors.Join(l.closeSegments(), l.lock.Close())
-	for _, dir := range l.watched {
-		err = errors.Join(err, dir.Close())
-	}
-	return err
-}
+func (l *Log) closeFiles() error { return errors.Join(l.closeSegments(), l.lock.Close()) }
 
 func (l *Log) closeSegments() error {
 	var errs []error

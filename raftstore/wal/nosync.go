@@ -26,5 +26,3 @@ func (noSyncFS) SyncDir(string) error { return nil }
 type noSyncFile struct{ File }
 
 func (noSyncFile) Sync() error { return nil }
-
-func (f noSyncFile) Unlinked() (bool, error) { return unlinked(f.File) }

@@ -14,7 +14,7 @@ type Reader struct{ l *Log }
 // writers away until Close.
 func OpenReader(dir string, o Options) (*Reader, error) {
 	if o.FS == nil {
-		o.FS = readOnlyFS{}
+		o.FS = readOnlyFS{osFS{Dir: byPath{}}}
 	}
 	o, err := o.withDefaults()
 	if err != nil {

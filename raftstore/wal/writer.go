@@ -9,6 +9,7 @@ import (
 // writer is the state of the writer's goroutine, and of Open before it starts.
 type writer struct {
 	head   *segment
+	name   headName
 	off    int64  // where the next batch goes
 	prev   uint32 // crc of the last batch's header
 	synced place  // everything below is durable
@@ -258,6 +259,7 @@ func (l *Log) rotate() error {
 		return p.err
 	}
 	l.w.head, l.w.off = p.seg, blockBytes
+	l.noteHead()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.segs = append(l.segs, p.seg)

@@ -81,7 +81,6 @@ func TestSnapshotOfDeletedDataDirectory(t *testing.T) {
 	}
 }
 
-// The engine keeps its directory, because it opens files at any time and stops the node if it cannot.
 func TestRenamedWALDirectory(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -67,7 +67,7 @@ func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) 
 		return err
 	}
 	n.peering = peering.NewAgent(peering.Config{
-		Dir: n.cfg.DataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
+		Dir: n.dataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
 		PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), ListenURLs: peering.ListenURLs(n.cfg.ListenPeerURLs, n.log),
 		Dial: s.Dial, Stop: n.fail, Logger: n.log,
 	})

@@ -25,6 +25,7 @@ import (
 	"braid/cmd/internal/diagnose/survey"
 	"braid/cmd/internal/diagnose/zones"
 	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/disk/dirhandle"
 	"braid/cmd/internal/disk/diskwatch"
 	"braid/cmd/internal/fencehold"
 	"braid/cmd/internal/limit"
@@ -73,6 +74,7 @@ type Node struct {
 	engine    *engine.Engine
 	wal       *wal.Log
 	space     *store.Space
+	dataDir   *dirhandle.Dir
 	disk      *diskwatch.Monitor
 	net       *transport.Transport
 	peers     *peercall.Endpoint

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -11,12 +12,12 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/disk/dirhandle"
 	"braid/cmd/internal/disk/diskspace"
 	"braid/cmd/internal/disk/diskwatch"
 	"braid/cmd/internal/member/admission"
 	"braid/cmd/internal/member/peering"
 	"braid/cmd/internal/rescue/repair"
-	"braid/cmd/internal/rescue/restore"
 	"braid/cmd/internal/store"
 	"braid/mvcc/engine"
 	"braid/raftstore/raftid"
@@ -32,6 +33,10 @@ func (n *Node) openDataDir(ctx context.Context) (*peering.Startup, error) {
 		return nil, err
 	}
 	n.onClose(func(context.Context) error { return lock.Close() })
+	n.dataDir, err = n.openFolder("")
+	if err != nil {
+		return nil, err
+	}
 	if n.tuning.onBound != nil {
 		n.tuning.onBound()
 	}
@@ -49,6 +54,21 @@ func (n *Node) openDataDir(ctx context.Context) (*peering.Startup, error) {
 	return startup, nil
 }
 
+// openFolder returns a handle of a folder of the data directory, which it creates if necessary.
+func (n *Node) openFolder(name string) (*dirhandle.Dir, error) {
+	path := filepath.Join(n.cfg.DataDir, name)
+	err := wal.OS.MkdirAll(path)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := dirhandle.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	n.onClose(func(context.Context) error { return dir.Close() })
+	return dir, nil
+}
+
 // snapshotDir is where snapshots for clients are made. Its content belongs to one run of the process.
 func snapshotDir(cfg *config.Config) string { return filepath.Join(cfg.DataDir, "snapshots") }
 
@@ -59,11 +79,15 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 		return err
 	}
 	began := time.Now()
-	logFS := n.tuning.logFS
+	walDir, err := n.openFolder(datadir.WALDir)
+	if err != nil {
+		return fmt.Errorf("cannot open the log: %w", err)
+	}
+	logFS := cmp.Or(n.tuning.logFS, wal.NewFS(walDir, !n.cfg.UnsafeNoFsync))
 	if n.cfg.UnsafeNoFsync {
 		logFS = wal.NoSync(logFS)
 	}
-	log, err := wal.Open(filepath.Join(n.cfg.DataDir, "wal"), wal.Options{
+	log, err := wal.Open(walDir.Path(), wal.Options{
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the log cannot be written: %w", err)) },
 		OnSync: func(took time.Duration, records, bytes int) {
 			n.metrics.onSync(took, records, bytes)
@@ -85,10 +109,15 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	if err := n.repair.Open(ctx, n.repairConfig(), n.registry, n.fail); err != nil {
 		return err
 	}
+	stateDir, err := n.openFolder(datadir.StateDir)
+	if err != nil {
+		return fmt.Errorf("cannot open the state engine: %w", err)
+	}
+	n.repair.Store.Pin(stateDir)
 	eng, err := engine.Open(engine.Options{
-		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log,
+		Dir: stateDir.Path(), Logger: n.log,
 		MemTableBytes: min(n.memTableBytes(), n.space.UnflushedBytesMax()), Space: n.space.Data,
-		TableBytesMax: n.space.Data.Status().TableBytes(), FS: n.tuning.stateFS,
+		TableBytesMax: n.space.Data.Status().TableBytes(), FS: cmp.Or(n.tuning.stateFS, stateDir.EngineFS()),
 		CacheBytes: n.memory.BlockCache, SummaryBytes: n.memory.Summaries, OnCommit: n.metrics.onCommit,
 		MayPace:   func() bool { return !n.space.WAL.Short() }, // only a flush lets the WAL shrink
 		OnCorrupt: n.repair.OnDamaged, TolerateCorruption: n.repair.Store.Damaged(),
@@ -107,7 +136,14 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 		zap.Duration("wal-took", walTook))
 	n.disk = diskwatch.New(n.cfg.ElectionTimeout(), n.log,
 		diskwatch.Source{Name: "wal", Wait: log.DiskWait, Gone: log.Gone}, diskwatch.Source{Name: "engine", Wait: eng.DiskWait})
-	return log.WatchDir(filepath.Join(n.cfg.DataDir, restore.StateDir)) // the WAL may be on another disk
+	return nil
+}
+
+// searchDeleted halts the log once a file is missing without which the next start would fail.
+func (n *Node) searchDeleted(ctx context.Context) {
+	identity := func() (string, error) { return datadir.FindMissingIdentity(n.dataDir) }
+	finders := []func() (string, error){n.wal.FindMissing, n.engine.Needed.FindMissing, identity}
+	diskwatch.Search{Finders: finders, Found: n.wal.SetGone, Logger: n.log}.Run(ctx)
 }
 
 func (n *Node) repairConfig() repair.Config {

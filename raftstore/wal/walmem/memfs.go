@@ -222,6 +222,16 @@ func (f *FS) Remove(name string) error {
 	return nil
 }
 
+// Inode implements wal.FS. All files have one number, so only a missing name is noticed.
+func (f *FS) Inode(name string) (uint64, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.names[name] == nil {
+		return 0, &fs.PathError{Op: "stat", Path: name, Err: fs.ErrNotExist}
+	}
+	return 1, nil
+}
+
 // List implements wal.FS.
 func (f *FS) List(dir string) ([]string, error) {
 	f.mu.Lock()

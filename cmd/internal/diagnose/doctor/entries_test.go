@@ -154,7 +154,7 @@ var sections = []section{
 	}, {
 		code:      "data-deleted",
 		meaning:   "A running member's files were deleted. It acknowledges no write and gives no vote.",
-		threshold: "An open WAL file or the directory `state/` [has no link left](monitoring.md#deleted-data).",
+		threshold: "A file that the next start needs [no longer exists](monitoring.md#deleted-data).",
 		action:    "If a majority is intact, [replace the member](lost-disk.md). Otherwise save a snapshot from it before it stops, and [restore that](backup.md).",
 	}, {
 		code:      "disk-stalled",

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"braid/cmd/internal/disk/dirhandle"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/standing"
@@ -124,27 +125,52 @@ func CheckRestart(dir string) error {
 
 // WriteIdentity replaces the identity atomically and durably.
 func WriteIdentity(dir string, id Identity) error {
-	return WithReserve(dir, func() error { return writeIdentity(dir, id, Rename) })
+	data, err := encodeIdentity(id)
+	if err != nil {
+		return err
+	}
+	return WithReserve(dir, func() error { return ReplaceFile(identityPath(dir), data) })
 }
 
 // UpdateIdentity is WriteIdentity for a running member. It fails if the identity was deleted, so that a directory
 // that kubeadm reset has emptied stays empty.
-func UpdateIdentity(dir string, id Identity) error {
+func UpdateIdentity(dir *dirhandle.Dir, id Identity) error {
+	path := identityPath(dir.Path())
+	stillExists := func() error {
+		if _, err := dir.Stat(path); err != nil {
+			return fmt.Errorf("failed to update the data directory: %w", err)
+		}
+		return nil
+	}
 	// Also before the temporary file is written, which would remain if the process were killed then.
-	if err := stillExists(identityPath(dir)); err != nil {
+	if err := stillExists(); err != nil {
 		return err
 	}
-	return WithReserve(dir, func() error { return writeIdentity(dir, id, renameOver) })
+	data, err := encodeIdentity(id)
+	if err != nil {
+		return err
+	}
+	return WithReserve(dir.Path(), func() error { return replaceIf(dir, path, data, stillExists) })
 }
 
-func writeIdentity(dir string, id Identity, rename func(from, to string) error) error {
+// FindMissingIdentity returns the path of a running member's identity if it was deleted, or "".
+func FindMissingIdentity(dir *dirhandle.Dir) (string, error) {
+	path := identityPath(dir.Path())
+	_, err := dir.Inode(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return path, nil
+	}
+	return "", err
+}
+
+func encodeIdentity(id Identity) ([]byte, error) {
 	file := identityFile{Identity: id}
 	if id.Table != nil {
 		file.EncodedTable = id.Table.Append(nil)
 	}
 	data, err := json.MarshalIndent(file, "", "  ")
 	if err != nil {
-		return fmt.Errorf("identity: %w", err)
+		return nil, fmt.Errorf("identity: %w", err)
 	}
-	return replaceFile(identityPath(dir), append(data, '\n'), rename)
+	return append(data, '\n'), nil
 }

@@ -6,37 +6,44 @@ import (
 	"os"
 	"path/filepath"
 
+	"braid/cmd/internal/disk/dirhandle"
 	"braid/raftstore/wal"
 )
 
 // ReplaceFile durably replaces a file in a data directory. A crash leaves the old content or the new.
-func ReplaceFile(path string, data []byte) error { return replaceFile(path, data, Rename) }
+func ReplaceFile(path string, data []byte) error {
+	dir, err := dirhandle.Open(filepath.Dir(path))
+	if err != nil {
+		return fmt.Errorf("data directory is not writable: %w", err)
+	}
+	return errors.Join(ReplaceIn(dir, path, data), dir.Close())
+}
 
-func replaceFile(path string, data []byte, rename func(from, to string) error) error {
-	f, err := os.OpenFile(path+".tmp", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+// ReplaceIn is ReplaceFile for a file that lies directly in an open directory.
+func ReplaceIn(dir *dirhandle.Dir, path string, data []byte) error {
+	return replaceIf(dir, path, data, func() error { return nil })
+}
+
+// replaceIf discards the new content if wanted fails just before the rename.
+func replaceIf(dir *dirhandle.Dir, path string, data []byte, wanted func() error) error {
+	tmp := path + ".tmp"
+	f, err := dir.OpenFile(tmp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
 		return fmt.Errorf("data directory is not writable: %w", err)
 	}
 	_, err = f.Write(data)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err != nil {
 		return err
 	}
-	return rename(f.Name(), path)
-}
-
-// renameOver is Rename, but discards the file if the target is gone.
-func renameOver(from, to string) error {
-	if err := stillExists(to); err != nil {
-		return errors.Join(err, os.Remove(from))
+	if err := wanted(); err != nil {
+		return errors.Join(err, dir.Remove(tmp))
 	}
-	return Rename(from, to)
-}
-
-func stillExists(path string) error {
-	if _, err := os.Lstat(path); err != nil {
-		return fmt.Errorf("failed to update the data directory: %w", err)
+	err = dir.Rename(tmp, path)
+	if err != nil {
+		return err
 	}
-	return nil
+	return dir.Sync()
 }
 
 // Rename durably renames a file or folder within its directory.

@@ -6,6 +6,7 @@
 package diskwatch
 
 import (
+	"context"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -40,16 +41,23 @@ type Monitor struct {
 	slowUntil atomic.Int64
 	peers     atomic.Pointer[peerDisks]
 
+	lost    context.Context
+	setLost context.CancelFunc
+
 	// Owned by the caller of Poll.
-	logged     time.Duration // the wait last logged, or zero
-	loggedGone bool
+	logged time.Duration // the wait last logged, or zero
 }
 
 // New returns a monitor. A longer election timeout raises the stall threshold with it, since
 // operators set one to tolerate slow disks.
 func New(electionTimeout time.Duration, log *zap.Logger, sources ...Source) *Monitor {
-	return &Monitor{sources: sources, stallAfter: max(stallAfterMin, electionTimeout), log: log}
+	m := &Monitor{sources: sources, stallAfter: max(stallAfterMin, electionTimeout), log: log}
+	m.lost, m.setLost = context.WithCancel(context.Background())
+	return m
 }
+
+// Lost returns a context that ends when Poll finds that the data is Gone.
+func (m *Monitor) Lost() context.Context { return m.lost }
 
 // Longest returns the source that has waited longest, and its wait. Any goroutine.
 func (m *Monitor) Longest() (name string, wait time.Duration) {
@@ -88,9 +96,9 @@ func (m *Monitor) Err() error {
 
 // Poll logs what has changed since the last call.
 func (m *Monitor) Poll() {
-	if err := m.Gone(); err != nil && !m.loggedGone {
-		m.loggedGone = true
-		m.log.Error("data was deleted; this member no longer acknowledges writes or votes; if no majority is intact, save a snapshot from it before it stops", zap.Error(err))
+	if err := m.Gone(); err != nil && m.lost.Err() == nil {
+		m.setLost()
+		m.log.Error("data was deleted; this member no longer votes, and serves only snapshots and backups; if no majority is intact, save a snapshot from it before it stops", zap.Error(err))
 	}
 	name, wait := m.Longest()
 	stalled, wasStalled := wait >= m.stallAfter, m.logged >= m.stallAfter

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/disk/dirhandle"
 	"braid/cmd/internal/member/admission"
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -54,7 +55,7 @@ type Placement interface {
 
 // Config configures an Agent.
 type Config struct {
-	Dir      string
+	Dir      *dirhandle.Dir
 	Identity datadir.Identity // as stored in Dir
 	// InitialPD is the placement group as the founders bootstrap it.
 	InitialPD pdpb.Descriptor

@@ -11,25 +11,36 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/disk/dirhandle"
 	"braid/pd/pdpb"
 )
 
 // dirWith returns a data directory with the identity.
-func dirWith(t *testing.T, id datadir.Identity) string {
+func dirWith(t *testing.T, id datadir.Identity) *dirhandle.Dir {
 	t.Helper()
 	dir := t.TempDir()
 	if err := datadir.WriteIdentity(dir, id); err != nil {
 		t.Fatal(err)
 	}
-	return dir
+	handle, err := dirhandle.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := handle.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return handle
 }
 
 // kubeadm reset may empty the directory before the member has recorded its removal.
 func TestEmptiedDirectoryGetsNoIdentity(t *testing.T) {
 	id := datadir.Identity{Format: pdpb.LevelStatic, StoreID: 1, Founders: []pdpb.Store{{ID: 1}}}
-	dir := dirWith(t, id)
+	handle := dirWith(t, id)
+	dir := handle.Path()
 	var stopped error
-	a := NewAgent(Config{Dir: dir, Identity: id, Logger: zap.NewNop(), Stop: func(err error) { stopped = err }})
+	a := NewAgent(Config{Dir: handle, Identity: id, Logger: zap.NewNop(), Stop: func(err error) { stopped = err }})
 	if err := os.Remove(filepath.Join(dir, datadir.IdentityFile)); err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"braid/cmd/internal/disk/datadir"
 	"braid/mvcc"
 )
 
@@ -57,12 +56,12 @@ func ReadRecord(stateDir string) (r Record, err error) {
 	return r, nil
 }
 
-func (r *Record) write(stateDir string) error {
+func (r *Record) write(stateDir string, replace func(path string, data []byte) error) error {
 	data, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return err
 	}
-	return datadir.ReplaceFile(filepath.Join(stateDir, recordFile), append(data, '\n'))
+	return replace(filepath.Join(stateDir, recordFile), append(data, '\n'))
 }
 
 // HasDiverged reports whether span overlaps a diverged one. A split or merge may have followed the verdict.

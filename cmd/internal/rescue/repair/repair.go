@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/disk/dirhandle"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
@@ -51,11 +52,12 @@ type Store struct {
 	postponed *inventory // set by Open
 	mu        sync.Mutex
 	record    Record
+	replace   func(path string, data []byte) error // writes the record
 }
 
 // Open replaces a damaged engine. It must precede engine.Open, and can be interrupted at any point.
 func Open(ctx context.Context, cfg Config) (s *Store, err error) {
-	s = &Store{cfg: cfg}
+	s = &Store{cfg: cfg, replace: datadir.ReplaceFile}
 	if err := s.resumeSwap(); err != nil {
 		return nil, fmt.Errorf("failed to complete an interrupted repair: %w", err)
 	}
@@ -86,6 +88,12 @@ func Open(ctx context.Context, cfg Config) (s *Store, err error) {
 
 func (s *Store) stateDir() string { return filepath.Join(s.cfg.Dir, datadir.StateDir) }
 
+// Pin writes later records through the handle of the engine's folder, which Open may have replaced. It must precede
+// engine.Open.
+func (s *Store) Pin(state *dirhandle.Dir) {
+	s.replace = func(path string, data []byte) error { return datadir.ReplaceIn(state, path, data) }
+}
+
 // checkFiles looks for missing and truncated files. It reads only the manifest.
 func (s *Store) checkFiles() (err error) {
 	in, err := engine.Inspect(nil, s.stateDir())
@@ -115,7 +123,7 @@ func (s *Store) update(change func(*Record)) error {
 	defer s.mu.Unlock()
 	next := s.record
 	change(&next)
-	if err := s.withReserve(func() error { return next.write(s.stateDir()) }); err != nil {
+	if err := s.withReserve(func() error { return next.write(s.stateDir(), s.replace) }); err != nil {
 		return fmt.Errorf("failed to write the repair record: %w", err)
 	}
 	s.record = next

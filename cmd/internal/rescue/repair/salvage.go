@@ -60,7 +60,7 @@ func (s *Store) salvage(ctx context.Context) error {
 		Diverged: s.record.Diverged, Quarantined: append(s.record.Quarantined, quarantine), Missing: append(s.record.Missing, missing...),
 		Alarmed: s.record.Alarmed, Repaired: now,
 	}
-	if err := s.withReserve(func() error { return s.record.write(s.salvageDir()) }); err != nil {
+	if err := s.withReserve(func() error { return s.record.write(s.salvageDir(), datadir.ReplaceFile) }); err != nil {
 		return err
 	}
 	if err := datadir.Rename(s.stateDir(), filepath.Join(s.cfg.Dir, quarantine)); err != nil {
