@@ -19,42 +19,40 @@ type revocationList struct {
 	serials map[string]bool
 }
 
+// revocations is one content of a file.
+type revocations struct {
+	content []byte
+	lists   []revocationList
+}
+
 // crlFile is a file of revocation lists, which each handshake reads again.
 type crlFile struct {
 	path string
 
-	mu      sync.Mutex
-	content []byte
-	lists   []revocationList // of content
+	mu   sync.Mutex
+	last *revocations
 }
 
-func (f *crlFile) read() ([]revocationList, error) {
+// read returns the same pointer while the content is the same.
+func (f *crlFile) read() (*revocations, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	content, err := os.ReadFile(f.path)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the certificate revocation list: %w", err)
 	}
-	if f.lists == nil || !bytes.Equal(content, f.content) {
+	if f.last == nil || !bytes.Equal(content, f.last.content) {
 		lists, err := parseRevocationLists(content)
 		if err != nil {
 			return nil, fmt.Errorf("%s is not a certificate revocation list in PEM or DER format: %w", f.path, err)
 		}
-		f.content, f.lists = content, lists
+		f.last = &revocations{content, lists}
 	}
-	return f.lists, nil
+	return f.last, nil
 }
 
-// check refuses a chain with a revoked certificate. It refuses every chain while the file is unreadable, because the
-// change that damaged the file may have revoked any of them.
-func (f *crlFile) check(chain []*x509.Certificate) error {
-	if len(chain) == 0 {
-		return nil
-	}
-	lists, err := f.read()
-	if err != nil {
-		return err
-	}
+// check refuses a chain with a revoked certificate.
+func (r *revocations) check(chain []*x509.Certificate) error {
 	for _, cert := range chain {
 		var issuer pkix.RDNSequence
 		_, err := asn1.Unmarshal(cert.RawIssuer, &issuer)
@@ -63,8 +61,8 @@ func (f *crlFile) check(chain []*x509.Certificate) error {
 		}
 		// Serial numbers are unique only for one issuer. Without a list of that issuer, any list counts, as in etcd.
 		name := issuer.String()
-		hasOwn := slices.ContainsFunc(lists, func(l revocationList) bool { return l.issuer == name })
-		for _, l := range lists {
+		hasOwn := slices.ContainsFunc(r.lists, func(l revocationList) bool { return l.issuer == name })
+		for _, l := range r.lists {
 			if l.serials[cert.SerialNumber.String()] && (l.issuer == name || !hasOwn) {
 				return fmt.Errorf("certificate serial %x revoked", cert.SerialNumber)
 			}

@@ -1,16 +1,20 @@
 package trust
 
 import (
+	"bufio"
 	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/asn1"
 	"encoding/pem"
+	"errors"
+	"io"
 	"math/big"
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -90,4 +94,40 @@ func TestUnreadableRevocationListStopsTheStart(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+}
+
+func TestRevocationClosesOpenConnections(t *testing.T) {
+	server, a, b := newIdentity(t, "server", 1), newIdentity(t, "a", 2), newIdentity(t, "b", 3)
+	info := server.info
+	info.CRLFile = filepath.Join(t.TempDir(), "crl")
+	must(t, os.WriteFile(info.TrustedCAFile, slices.Concat(a.certPEM, b.certPEM), 0o600))
+	must(t, os.WriteFile(info.CRLFile, revoke(t, a, 9), 0o600))
+	config, err := ServerConfig(&info, nil)
+	must(t, err)
+	s := serve(t, config)
+	request := func(conn *tls.Conn) error {
+		_, err := io.WriteString(conn, "HEAD / HTTP/1.1\r\nHost: x\r\n\r\n")
+		if err == nil {
+			_, err = http.ReadResponse(bufio.NewReader(conn), &http.Request{Method: http.MethodHead})
+		}
+		return err
+	}
+	open := func(id identity) *tls.Conn {
+		roots := x509.NewCertPool()
+		roots.AddCert(server.Leaf)
+		conn, err := tls.Dial("tcp", s.Listener.Addr().String(), &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{id.Certificate}})
+		must(t, err)
+		t.Cleanup(func() { conn.Close() })
+		must(t, request(conn))
+		return conn
+	}
+	kept, revoked := open(b), open(a)
+	runtime.GC() // the sessions must live as long as their connections
+	must(t, os.WriteFile(info.CRLFile, revoke(t, a, 2), 0o600))
+	must(t, revoked.SetReadDeadline(time.Now().Add(time.Minute)))
+	_, err = revoked.Read(make([]byte, 1))
+	if err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("the revoked client's read returned %v", err)
+	}
+	must(t, request(kept))
 }

@@ -103,31 +103,31 @@ func ServerConfig(info *transport.TLSInfo, used *UsedCAs) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	var revoked *crlFile
+	var admitted *sessions
 	if info.CRLFile != "" {
-		revoked = &crlFile{path: info.CRLFile}
-		_, err := revoked.read()
+		admitted = &sessions{file: &crlFile{path: info.CRLFile}, log: cmp.Or(info.Logger, zap.NewNop())}
+		_, err := admitted.file.read()
 		if err != nil {
 			return nil, err
 		}
 	}
-	base.VerifyConnection = func(state tls.ConnectionState) error { // also for a resumed session
-		if revoked != nil {
-			err := revoked.check(state.PeerCertificates)
-			if err != nil {
-				return err
-			}
-		}
-		used.observe(state.VerifiedChains)
-		return nil
-	}
-	if info.TrustedCAFile == "" {
+	if info.TrustedCAFile == "" && admitted == nil {
 		return base, nil
 	}
 	cas, config := newCAFile(info.TrustedCAFile, base.ClientCAs, info.Logger), base.Clone()
-	config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		c := base.Clone()
+	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		c, own := base.Clone(), &session{conn: hello.Conn}
 		c.ClientCAs = cas.current()
+		c.VerifyConnection = func(state tls.ConnectionState) error { // also for a resumed session
+			if admitted != nil {
+				err := admitted.admit(own, state.PeerCertificates)
+				if err != nil {
+					return err
+				}
+			}
+			used.observe(state.VerifiedChains)
+			return nil
+		}
 		return c, nil
 	}
 	return config, nil
