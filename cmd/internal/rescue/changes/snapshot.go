@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/rescue/backup/backuppb"
+	"braid/cmd/internal/rescue/extsort"
 	"braid/cmd/internal/rescue/snapfile"
 	"braid/gateway/auth"
 	"braid/mvcc"
@@ -23,7 +24,7 @@ import (
 
 // Scratch is where a snapshot is kept while it is read.
 type Scratch struct {
-	// Dir is created when needed. A killed process leaves a file in it.
+	// Dir is created when needed. A killed process may leave a file in it.
 	Dir string
 	// Free returns the bytes that may still be written to Dir. Nil means no limit.
 	Free func() (uint64, error)
@@ -36,24 +37,50 @@ func (s *Source) Snapshot(ctx context.Context, o Scratch, read func(*snapfile.Co
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(o.Dir, "source-*.db")
+	f, path, err := createScratch(o.Dir)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
+	defer func() {
+		err = errors.Join(err, f.Close())
+		if path == f.Name() {
+			err = errors.Join(err, os.Remove(path))
+		}
+	}()
 	err = s.Transfer(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { return download(ctx, conn, f, o) })
 	if err != nil {
 		return fmt.Errorf("failed to download a snapshot: %w", err)
 	}
-	if _, err := snapfile.Checksum(f.Name(), false); err != nil {
+	if _, err := snapfile.Checksum(path, false); err != nil {
 		return err
 	}
-	db, err := snapfile.Open(f.Name())
+	db, err := snapfile.Open(path)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
 	return snapfile.Read(db, read)
+}
+
+// createScratch returns a file, and a path that opens it. Where the system allows that, the file has no name, so that
+// a killed process leaves no unencrypted data behind.
+func createScratch(dir string) (f *os.File, path string, err error) {
+	f, err = extsort.TempFile(dir)
+	if err != nil {
+		return nil, "", err
+	}
+	path = fmt.Sprintf("/proc/self/fd/%d", f.Fd())
+	again, err := os.Open(path)
+	if err == nil {
+		_ = again.Close() // nothing was written
+		return f, path, nil
+	}
+	_ = f.Close() // nothing was written
+	f, err = os.CreateTemp(dir, "source-*.db")
+	if err != nil {
+		return nil, "", err
+	}
+	return f, f.Name(), nil
 }
 
 // Revisions yields a snapshot's revisions that have versions, from one on. Those up to its compaction revision are not whole.
