@@ -98,7 +98,7 @@ func parseRevocationList(der []byte) (revocationList, error) {
 	//lint:ignore SA1019 Its successor refuses version 1, which OpenSSL writes unless it is told to number its lists.
 	crl, err := x509.ParseDERCRL(der)
 	if err != nil {
-		return revocationList{}, err
+		return revocationList{}, errors.New("it is damaged, or holds something else") // the parser's text lists ASN.1 tags
 	}
 	l := revocationList{issuer: crl.TBSCertList.Issuer.String(), serials: map[string]bool{}}
 	for _, revoked := range crl.TBSCertList.RevokedCertificates {
