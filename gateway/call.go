@@ -99,6 +99,9 @@ func (m *method) serve(srv any, ctx context.Context, _ func(any) error, intercep
 	defer c.in.release()
 	user := m.s.auditedUser(ctx, m.name)
 	resp, err := m.handler(srv, c, c.begin, interceptor)
+	if err == nil {
+		err = c.readmit(ctx)
+	}
 	if c.req != nil {
 		m.s.audit(ctx, user, m.name, c.req, resp, err)
 	}

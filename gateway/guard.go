@@ -38,6 +38,15 @@ func (s *Server) admitPage(next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
+// readmit asks the guard again after a read, which may have waited until the store had a revision that the guard hides.
+// A guard that has admitted a write admits everything.
+func (c *call) readmit(ctx context.Context) error {
+	if g := c.s.cfg.Guard; g != nil && (c.name == pb.KV_Range_FullMethodName || c.name == pb.KV_Txn_FullMethodName) {
+		return g.Admit(ctx, c.name, c.req)
+	}
+	return nil
+}
+
 // guard ties a stream that sends data to Guard.Watches, and returns the function that unties it.
 func (c *streamCall) guard(g Guard, sendsData bool) (release func()) {
 	if g == nil || !sendsData {

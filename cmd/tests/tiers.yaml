@@ -59,12 +59,12 @@ ci:
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./suites/locks
     limit: 15m
   - name: standby
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 -run 'TestClients$|TestResume$' ./suites/standby
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 -run 'TestClients$|TestResume$|TestDeletedUserReadsNoLaterRevision$|TestUnconfirmedRevisions$' ./suites/standby
     skips: needs -long
     limit: 15m
   # The following suites need little CPU, so they overlap.
   - name: pitr
-    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -run 'TestToTime$|TestReleasedBackups$' ./suites/pitr
+    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -run 'TestToTime$|TestReleasedBackups$|TestRestart(After|Keeps|OfAn)' ./suites/pitr
     skips: slow or timing-dependent
     limit: 15m
     lane: pitr
