@@ -41,7 +41,7 @@ func (e *evaluator) rangeOp(r *pb.RangeRequest) *pb.RangeResponse {
 		resp.Count = e.count(r.GetKey(), r.GetRangeEnd(), at)
 		return resp
 	}
-	keysOnly := etcdrule.KeysFromIndex(r)
+	keysOnly := etcdrule.NeedsNoValues(r)
 	var max int64
 	if limitFirst(r) {
 		max = limitOf(r.GetLimit())
@@ -55,7 +55,7 @@ func (e *evaluator) rangeOp(r *pb.RangeRequest) *pb.RangeResponse {
 	for i := range all {
 		p := &all[i].pending
 		if keysOnly {
-			p.value, p.lease = nil, 0
+			p.value = nil
 		}
 		_, mod := p.mod.value()
 		_, create := p.create.value()

@@ -243,9 +243,6 @@ func (m *modelStore) find(r *pb.RangeRequest) *pb.RangeResponse {
 	for _, kv := range kvs {
 		if r.KeysOnly {
 			kv.Value = nil
-			if r.SortTarget != pb.RangeRequest_VALUE {
-				kv.Lease = 0
-			}
 		}
 	}
 	resp.Kvs = kvs

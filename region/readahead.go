@@ -93,7 +93,7 @@ func (p *aheadPlan) txn(txn *pb.TxnRequest) {
 			p.add(o.RequestDeleteRange.GetKey(), o.RequestDeleteRange.GetRangeEnd(), o.RequestDeleteRange.GetPrevKv())
 		case *pb.RequestOp_RequestRange:
 			if q := o.RequestRange; q.GetRevision() <= 0 {
-				p.add(q.GetKey(), q.GetRangeEnd(), !q.GetCountOnly() && !etcdrule.KeysFromIndex(q))
+				p.add(q.GetKey(), q.GetRangeEnd(), !q.GetCountOnly() && !etcdrule.NeedsNoValues(q))
 			}
 		case *pb.RequestOp_RequestTxn:
 			p.txn(o.RequestTxn)

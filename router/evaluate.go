@@ -430,14 +430,14 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 	limited := req.Limit > 0 && etcdrule.OrderOf(req).Natural() && !etcdrule.HasRevisionFilters(req)
 	var kvs []*mvccpb.KeyValue
 	// One scan, because the span may have as many gaps as the transaction has deletions.
-	err := e.each(ctx, selection{keysOnly: sel.keysOnly || req.CountOnly}, span, []mvcc.Span{span}, func(kv *mvccpb.KeyValue) error {
+	err := e.each(ctx, selection{keysOnly: req.CountOnly, noValues: sel.noValues}, span, []mvcc.Span{span}, func(kv *mvccpb.KeyValue) error {
 		resp.Count++
 		if req.CountOnly || limited && int64(len(kvs)) > req.Limit {
 			return nil
 		}
 		kv = e.show(kv)
-		if sel.keysOnly {
-			kv.Value, kv.Lease = nil, 0
+		if sel.noValues {
+			kv.Value = nil
 		}
 		kvs = append(kvs, kv)
 		return budget.From(ctx).Grow(ctx, budget.Cost(kv))

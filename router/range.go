@@ -37,7 +37,7 @@ func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResp
 
 func selectionOf(req *pb.RangeRequest) selection {
 	return selection{
-		keysOnly:  etcdrule.KeysFromIndex(req),
+		noValues:  etcdrule.NeedsNoValues(req),
 		minMod:    mvcc.Revision(req.MinModRevision),
 		maxMod:    mvcc.Revision(req.MaxModRevision),
 		minCreate: mvcc.Revision(req.MinCreateRevision),

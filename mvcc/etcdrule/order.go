@@ -29,9 +29,8 @@ func KeyOrder(r *pb.RangeRequest) bool {
 		r.GetSortTarget() == pb.RangeRequest_KEY && r.GetSortOrder() == pb.RangeRequest_ASCEND
 }
 
-// KeysFromIndex says whether etcd answers a range from its index, which knows neither value nor
-// lease: of keys alone, except where the order is by value.
-func KeysFromIndex(r *pb.RangeRequest) bool {
+// NeedsNoValues reports whether a range can be served without reading values: it neither returns nor sorts them.
+func NeedsNoValues(r *pb.RangeRequest) bool {
 	return r.GetKeysOnly() && r.GetSortTarget() != pb.RangeRequest_VALUE
 }
 

@@ -225,7 +225,7 @@ func Range(alive []mvcc.Version, r *pb.RangeRequest) *pb.RangeResponse {
 	for _, v := range alive {
 		kv := keyValue(v)
 		if r.KeysOnly && r.SortTarget != pb.RangeRequest_VALUE {
-			kv.Value, kv.Lease = nil, 0
+			kv.Value = nil
 		}
 		kvs = append(kvs, kv)
 	}

@@ -86,8 +86,21 @@ var acceptedDifferences = []accepted{
 				return false
 			}
 			whole := Request{"Range", m}
-			want = s.etcd.Do(context.Background(), s.forReference(whole))
+			want = s.askReference(context.Background(), whole)
 			return equal(want, got) || equalButTies(whole, want, got)
+		},
+	},
+	{
+		name:   "lease of a key without its value",
+		reason: "etcd 3.7 leaves the lease out of a keys_only stream; right is what it names together with the values",
+		match: func(s *Session, r Request, want, got Answer) bool {
+			m, ok := r.Msg.(*pb.RangeRequest)
+			if !ok || r.Method != "RangeStream" || !m.KeysOnly || !want.OK() || !got.OK() {
+				return false
+			}
+			whole := s.askReference(context.Background(), Request{"Range", m})
+			whole.Shape = want.Shape
+			return equal(whole, got)
 		},
 	},
 	{
@@ -101,33 +114,63 @@ var acceptedDifferences = []accepted{
 	},
 }
 
-// forReference returns the request to which etcd gives the response that Braid owes for r. With a sort target and no
-// order, etcd applies the limit before it sorts. Braid responds as for an ascending order.
-func (s *Session) forReference(r Request) Request {
+// askReference returns the response that Braid owes for r, which for two kinds of ranges is etcd's to another request.
+// With a sort target and no order, etcd applies the limit before it sorts, and Braid responds as for an ascending order.
+// With keys_only, etcd 3.7 leaves out the lease, and Braid only the value.
+func (s *Session) askReference(ctx context.Context, r Request) Answer {
 	if !s.setup.OwnFlags || r.Method != "Range" && r.Method != "Txn" {
-		return r
+		return s.etcd.Do(ctx, r)
 	}
-	r.Msg = proto.Clone(r.Msg)
-	switch m := r.Msg.(type) {
+	sent := proto.Clone(r.Msg)
+	switch m := sent.(type) {
 	case *pb.RangeRequest:
-		orderExplicitly(m)
+		adaptRange(m)
 	case *pb.TxnRequest:
-		orderTxnExplicitly(m)
+		adaptTxn(m)
 	}
-	return r
+	want := s.etcd.Do(ctx, Request{r.Method, sent})
+	switch resp := want.Msg.(type) {
+	case *pb.RangeResponse:
+		dropValues(r.Msg.(*pb.RangeRequest), resp)
+	case *pb.TxnResponse:
+		dropTxnValues(r.Msg.(*pb.TxnRequest), resp)
+	}
+	return want
 }
 
-func orderExplicitly(r *pb.RangeRequest) {
+func adaptRange(r *pb.RangeRequest) {
 	if r.GetSortTarget() != pb.RangeRequest_KEY && r.SortOrder == pb.RangeRequest_NONE && r.Limit > 0 {
 		r.SortOrder = pb.RangeRequest_ASCEND
 	}
+	if r.GetKeysOnly() {
+		r.KeysOnly = false
+	}
 }
 
-func orderTxnExplicitly(t *pb.TxnRequest) {
+func adaptTxn(t *pb.TxnRequest) {
 	for _, op := range slices.Concat(t.GetSuccess(), t.GetFailure()) {
-		orderExplicitly(op.GetRequestRange())
+		adaptRange(op.GetRequestRange())
 		if inner := op.GetRequestTxn(); inner != nil {
-			orderTxnExplicitly(inner)
+			adaptTxn(inner)
 		}
+	}
+}
+
+func dropValues(r *pb.RangeRequest, resp *pb.RangeResponse) {
+	if r.GetKeysOnly() {
+		for _, kv := range resp.GetKvs() {
+			kv.Value = nil
+		}
+	}
+}
+
+func dropTxnValues(t *pb.TxnRequest, resp *pb.TxnResponse) {
+	ops := t.GetFailure()
+	if resp.GetSucceeded() {
+		ops = t.GetSuccess()
+	}
+	for i, op := range resp.GetResponses() {
+		dropValues(ops[i].GetRequestRange(), op.GetResponseRange())
+		dropTxnValues(ops[i].GetRequestTxn(), op.GetResponseTxn())
 	}
 }

@@ -191,7 +191,7 @@ func (s *Session) Step(ctx context.Context, symbolic Request) (*Difference, erro
 		s.stats.Spread++
 	}
 
-	want := s.etcd.Do(ctx, s.forReference(r))
+	want := s.askReference(ctx, r)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
