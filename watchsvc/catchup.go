@@ -249,7 +249,7 @@ func sortByID(list []*watcher) {
 // Hub.mu held.
 func (s *Stream) goLive(w *watcher) {
 	s.dropBehind(w)
-	w.reach = 0
+	w.reach, w.live = 0, true
 	s.hub.settleLocked(w)
 }
 
@@ -265,6 +265,9 @@ func (s *Stream) finish(c *catchup, g *group, end mvcc.Revision) {
 			for i, r := range b.done {
 				last := mvcc.Revision(r.Events[len(r.Events)-1].Kv.ModRevision)
 				r.ID, r.Tag, r.prefetchDue, r.held = w.id, w.tag, w.prevKV, w.held
+				if w.live {
+					r.revisions = countRevisions(r.Events)
+				}
 				switch { // W7
 				case s.hub.o.Mutants.FrontierHeader:
 					r.Revision = g.frontier

@@ -6,8 +6,8 @@ import (
 	"braid/mvcc"
 )
 
-// A watcher gets one response for each revision, as from etcd. But a response costs several times what a small event
-// does, so in a burst it gets a few revisions in each, as it would if it were behind.
+// A burst of revisions is queued a few to an entry, so that it does not fill a queue. Whether an entry is sent as one
+// response is decided when it is taken (see batching).
 
 // burstRevisions is how many revisions must be released together. A client that waits for each write makes one or two.
 const burstRevisions = 8
@@ -50,15 +50,17 @@ func isBurst(events []*Event) bool {
 	return revs == burstRevisions
 }
 
+// burstBytes bounds an entry of several revisions. A queue full of those, with one being sent and one refused, must not
+// count as swamped by large revisions, or a slow client would be held (W5).
+func (o *Options) burstBytes() int { return min(o.ScanBytes/(o.QueueMax+2), o.BatchBytes) }
+
 // dispatch puts events into the queues of the watchers that they concern. Called with mu held.
 func (h *Hub) dispatch(g *group, events []*Event) {
 	revsMax := 1
 	if isBurst(events) {
 		revsMax = h.o.BatchRevisions
 	}
-	// A queue full of such responses, with one being sent and one refused, must not count as swamped by large
-	// revisions, or a slow client would be held (W5).
-	bytesMax := min(h.o.ScanBytes/(h.o.QueueMax+2), h.o.BatchBytes)
+	bytesMax := h.o.burstBytes()
 	for len(events) > 0 {
 		part := firstRevisions(events, revsMax, bytesMax)
 		h.respond(g, part)
@@ -114,6 +116,9 @@ func (w *watcher) takeResponse() Response {
 		rev := mvcc.Revision(e.Kv.ModRevision)
 		if w.prevKV && n > 0 && rev != r.Revision {
 			break
+		}
+		if rev != r.Revision {
+			r.revisions++
 		}
 		r.Revision = rev
 		r.bytes += len(e.Kv.Key) + len(e.Kv.Value) + eventOverheadBytes

@@ -51,7 +51,8 @@ func (s *Stream) hold(w *watcher) {
 func (s *Stream) swamped(refusedBytes int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.sendingBytes+s.bytes+refusedBytes > s.hub.o.ScanBytes
+	o := &s.hub.o
+	return s.sendingBytes+s.bytes+refusedBytes > o.ScanBytes+s.batching.credit*o.burstBytes()
 }
 
 // lapseLocked ends the holds under which the client has stalled. Called with Stream.mu held.

@@ -91,7 +91,7 @@ func (s *Stream) cancelTooLargeLocked(w *watcher, rev mvcc.Revision) {
 }
 
 // Dropped reports whether the stream has no watcher left, and lost one that etcd would have served: to a revision that
-// is too large, or incomplete (W6).
+// is too large, or incomplete (W6), or to Revoke.
 func (s *Stream) Dropped() bool {
 	if !s.dropped.Load() {
 		return false
@@ -123,6 +123,7 @@ func (s *Stream) unqueue(id int64) (canceled bool) {
 		if canceled || q.ID != id && (q.ID != AllWatchers || q.Created) {
 			return false
 		}
+		s.batching.removed(&q)
 		s.bytes -= q.bytes
 		h.queued.Add(-int64(q.bytes))
 		h.pending.Add(-int64(len(q.Events)))

@@ -186,10 +186,10 @@ func TestCloseDuringPrefetch(t *testing.T) {
 
 func TestAPartOfAResponseGetsItsOwnValues(t *testing.T) {
 	o := &overwrites{}
-	o.start(t, Options{QueueMax: 1}, Request{PrevKV: true}, 100)
+	o.start(t, Options{QueueMax: 1}, Request{PrevKV: true}, 200)
 	o.receive(t, 2)
 	r, _, err := o.stream.Next(t.Context())
-	if err != nil || len(r.prefetched) != 99 {
+	if err != nil || len(r.prefetched) != 199 {
 		t.Fatal(len(r.prefetched), err)
 	}
 	r.Events = r.Events[50:]

@@ -58,6 +58,7 @@ type Response struct {
 	Tag               any
 
 	bytes       int
+	revisions   int     // with events; 0 for history that the watcher asked for, which is never divided
 	held        instant // as the watcher was when its events were read
 	prefetchDue bool
 	prefetched  []Lookup // of the first Events
@@ -80,6 +81,7 @@ type watcher struct {
 	probed   mvcc.Revision // next, when a probe last succeeded
 	synced   bool          // in group.synced: has everything in [next, frontier]
 	waiting  bool          // behind
+	live     bool          // it has been synced, or asked for no history
 	held     instant       // when it fell behind, if it was current before (W5)
 	at       int           // in the set of its span that holds it
 	member   int           // its index in group.members
@@ -139,6 +141,8 @@ type Stream struct {
 	room   chan struct{}
 	closed bool
 
+	batching batching
+
 	// sending describes the last response that was taken. Next's goroutine writes it.
 	sending      heldRevision
 	sendingBytes int
@@ -180,7 +184,7 @@ func (s *Stream) pushQuietly(r Response) bool {
 	if s.closed {
 		return true
 	}
-	if n := len(s.queue) - s.head; n >= o.QueueMax || (n > 0 && s.bytes+r.bytes > s.hub.streamLimit(o.QueueBytesMax)) {
+	if n := len(s.queue) - s.head; n >= o.QueueMax+s.batching.credit || (n > 0 && s.bytes+r.bytes > s.hub.streamLimit(o.QueueBytesMax)) {
 		return false
 	}
 	s.put(r)
@@ -205,6 +209,7 @@ func (s *Stream) put(r Response) {
 		s.queue, s.head = s.queue[:n], 0
 	}
 	s.queue = append(s.queue, r)
+	s.batching.queued(&r)
 	s.addBytesLocked(r.bytes)
 	s.hub.pending.Add(int64(len(r.Events)))
 }
@@ -220,13 +225,18 @@ func (s *Stream) pop() (Response, bool) {
 	defer s.mu.Unlock()
 	if s.head == len(s.queue) {
 		s.sending, s.sendingBytes = heldRevision{}, 0
+		s.batching.drained(s.behind.Load() > 0)
 		return Response{}, false
 	}
-	r := s.queue[s.head]
+	r, whole := s.batching.take(&s.queue[s.head])
 	s.sending, s.sendingBytes = r.heldRevision(), r.bytes
-	s.queue[s.head] = Response{}
-	if s.head++; s.head == len(s.queue) {
+	if whole {
+		s.queue[s.head] = Response{}
+		s.head++
+	}
+	if s.head == len(s.queue) {
 		s.queue, s.head = s.queue[:0], 0
+		s.batching.drained(s.behind.Load() > 0)
 	}
 	s.addBytesLocked(-r.bytes)
 	s.hub.pending.Add(-int64(len(r.Events)))
@@ -320,7 +330,7 @@ func (s *Stream) Watch(ctx context.Context, req Request) error {
 		}
 		s.addBehind(w)
 	} else {
-		w.synced = true
+		w.synced, w.live = true, true
 		w.group.synced.add(w)
 	}
 	// What was fed since the group was made may have found nobody to wake the hub for.
@@ -350,6 +360,7 @@ func (s *Stream) addLocked(req *Request, current mvcc.Revision) (*watcher, error
 	if w.start == 0 {
 		w.next = current + 1
 	}
+	w.live = w.next > current
 	if !h.joinLocked(w) {
 		return nil, ErrNotHere
 	}
