@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/config"
@@ -18,7 +19,16 @@ func expireTogether(t *testing.T, shape func(*config.Config), leases, keysEach, 
 	c.start(c.nodes...)
 	n, value := c.nodes[0], strings.Repeat("v", valueBytes)
 	n.n.serving.Store(false) // no lease expires meanwhile
-	for id := int64(1); id <= int64(leases); id++ {
+	const keyless = 2500 // leases share revisions only in a mass expiry
+	var grants errgroup.Group
+	grants.SetLimit(100)
+	for id := int64(1); id <= keyless; id++ {
+		grants.Go(func() error {
+			return second(pb.NewLeaseClient(n.conn).LeaseGrant(within(t), &pb.LeaseGrantRequest{ID: id, TTL: 2}))
+		})
+	}
+	c.noError(grants.Wait())
+	for id := int64(keyless + 1); id <= int64(keyless+leases); id++ {
 		c.noError(second(pb.NewLeaseClient(n.conn).LeaseGrant(within(t), &pb.LeaseGrantRequest{ID: id, TTL: 2})))
 		txn := &pb.TxnRequest{}
 		for i := range keysEach {
