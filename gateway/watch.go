@@ -39,15 +39,19 @@ type watchServer struct {
 }
 
 // watchTag is what a watcher's responses need to know of its request.
-type watchTag struct{ prevKV, fragment, progress bool }
+type watchTag struct {
+	prevKV, fragment, progress bool
+	watched                    *watchedRange
+}
 
 // watchStream is one Watch call. The handler's goroutine sends, one other receives; they share
-// only access and the watchsvc.Stream, so the order of what is sent is that of its queue.
+// only access, revoker and the watchsvc.Stream, so the order of what is sent is that of its queue.
 type watchStream struct {
-	s      *Server
-	grpc   pb.Watch_WatchServer
-	out    *watchsvc.Stream
-	access *watchAccess
+	s       *Server
+	grpc    pb.Watch_WatchServer
+	out     *watchsvc.Stream
+	access  *watchAccess
+	revoker *watchRevoker
 	// due holds the watchers that asked for progress notifications; false skips the next, because
 	// events were sent meanwhile.
 	due    map[int64]bool
@@ -69,6 +73,7 @@ func (w *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	}
 	ws := &watchStream{s: w.s, grpc: stream, out: w.s.cfg.Watches.NewStream(), access: newWatchAccess(w.s), due: map[int64]bool{}}
 	defer ws.out.Close()
+	ws.revoker = newWatchRevoker(ws)
 	ws.memory = watchMemory{s: w.s, traffic: w.s.trafficOf(stream.Context())}
 	w.s.openAccount(stream.Context(), &ws.memory.account, nil)
 	defer ws.memory.release()
@@ -118,14 +123,19 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	if r.StartRevision < 0 {
 		return ws.out.Refuse(ctx, rpctypes.ErrCompacted)
 	}
-	if err := ws.access.authorize(ctx, func(a asks) error { return a.read(watchKey(r.Key), r.RangeEnd) }); err != nil {
+	watched := &watchedRange{key: watchKey(r.Key), end: r.RangeEnd, proxied: r.PrevKv && r.ProgressNotify, next: mvcc.Revision(r.StartRevision)}
+	if users := ws.s.cfg.Auth; users != nil {
+		watched.checked = users.Latest()
+	}
+	err := ws.access.authorize(ctx, func(a asks) error { return ws.revoker.permit(a, watched) })
+	if err != nil {
 		ws.s.audit(ctx, "", pb.Watch_Watch_FullMethodName, r, nil, err)
 		return ws.refuse(ctx, err)
 	}
 	ws.authorized = true
 	req := watchsvc.Request{
 		ID: r.WatchId, Span: watchSpan(r.Key, r.RangeEnd), Start: mvcc.Revision(r.StartRevision), Fragment: r.Fragment, PrevKV: r.PrevKv,
-		Tag: watchTag{prevKV: r.PrevKv, fragment: r.Fragment, progress: r.ProgressNotify},
+		Tag: watchTag{prevKV: r.PrevKv, fragment: r.Fragment, progress: r.ProgressNotify, watched: watched},
 	}
 	for _, f := range r.Filters {
 		switch f {
@@ -238,6 +248,11 @@ func (ws *watchStream) send(received <-chan error) error {
 				ws.due[id] = true
 			}
 			ws.s.metrics.watchSends.progress.Observe(time.Since(began).Seconds())
+		case <-ws.revoker.outdated():
+			err := ws.revoker.refresh(ctx, ws.s.cfg.Auth.Latest())
+			if err != nil {
+				return err
+			}
 		case <-ws.access.failed:
 			return ws.ended(ws.access.err)
 		case <-leaderless:
@@ -281,13 +296,26 @@ func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 	switch {
 	case r.Canceled:
 		delete(ws.due, r.ID)
+		ws.revoker.canceled(r.ID)
 	case r.Created && tag.progress:
 		ws.due[r.ID] = true
 	case (len(r.Events) > 0 || r.Unread != nil) && tag.progress:
 		ws.due[r.ID] = false
 	}
+	err = ws.sendAny(ctx, r, tag)
+	switch {
+	case errors.Is(err, errWatcherDropped):
+		return true, nil
+	case err == nil && r.Created && !r.Canceled:
+		err = ws.revoker.created(ctx, &r, tag.watched)
+	}
+	return true, err
+}
+
+// sendAny sends a response of any kind.
+func (ws *watchStream) sendAny(ctx context.Context, r watchsvc.Response, tag watchTag) error {
 	if r.Unread != nil {
-		return true, ws.sendUnread(ctx, r, tag)
+		return ws.sendUnread(ctx, r, tag)
 	}
 	if len(r.Events) > 0 {
 		ws.sent++
@@ -295,10 +323,7 @@ func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 	if len(r.Events) == 0 || ws.sent%watchSendSampling == 1 {
 		defer ws.s.metrics.watchSends.observe(time.Now(), len(r.Events))
 	}
-	if err := ws.sendOrPostpone(ctx, r, tag); !errors.Is(err, errWatcherDropped) {
-		return true, err
-	}
-	return true, nil
+	return ws.sendOrPostpone(ctx, r, tag)
 }
 
 var errWatcherDropped = errors.New("the watcher was canceled")
@@ -325,8 +350,15 @@ func (ws *watchStream) sendParts(ctx context.Context, r watchsvc.Response, tag w
 		if err := ws.access.admit(ctx, r.Events[n-1].Kv.ModRevision, ws.leaderless); err != nil {
 			return err
 		}
+		err := ws.revoker.admit(ctx, tag.watched, mvcc.Revision(r.Events[n-1].Kv.ModRevision))
+		if err != nil {
+			return err
+		}
 	}
 	wr, err := ws.response(ctx, &r, tag)
+	if err == nil && last && len(r.Events) > 0 {
+		tag.watched.next = r.Revision + 1
+	}
 	switch {
 	case err == nil && tag.fragment:
 		wr.Fragment = !last

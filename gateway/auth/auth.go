@@ -41,6 +41,12 @@ type Settings interface {
 	ChangeSettings(ctx context.Context, fence pdpb.Fence, changes []pdpb.Setting) (mvcc.Revision, error)
 	// ReadPoint returns a confirmed position of the whole store.
 	ReadPoint(ctx context.Context) (pdpb.ReadPoint, error)
+	// Changed returns a channel that is closed when Settings may have changed.
+	Changed() <-chan struct{}
+	// Mark returns the newest position of the whole store that this node knows. Settings may be older.
+	Mark() pdpb.Mark
+	// WaitRevision returns when Mark has reached a revision.
+	WaitRevision(ctx context.Context, rev mvcc.Revision) error
 }
 
 // ErrOvertaken says that somebody else has raised the fence first.
@@ -83,6 +89,9 @@ type Store struct {
 	queue    changeQueue
 	// The doctor and the status page have turns of their own, so that they work during a flood of logins.
 	logins, diagnostics *hashing
+	// covered is a revision before which nothing changed that view lacks.
+	covered   atomic.Int64
+	following sync.WaitGroup
 }
 
 // View is the state under one fence. It does not change.
@@ -94,6 +103,9 @@ type View struct {
 	alarms  []*pb.AlarmMember
 	// tokensSince has, for each user, the fence of the first view since which no change has ended the user's tokens.
 	tokensSince map[string]pdpb.Fence
+	// usersSince has, for each user, the fence of the first view since which the user has existed.
+	usersSince map[string]pdpb.Fence
+	replaced   chan struct{}
 }
 
 // New returns a store. Close must be called in the end.
@@ -113,12 +125,14 @@ func New(cfg Config) (*Store, error) {
 	}
 	s.queue.ctx, s.queue.cancel = context.WithCancel(context.Background())
 	s.current()
+	s.following.Go(func() { s.follow(s.queue.ctx) })
 	return s, nil
 }
 
 // Close ends the queued changes, and what keeps the time of tokens.
 func (s *Store) Close() error {
 	s.queue.close()
+	s.following.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.view.Load().Close()
@@ -146,7 +160,11 @@ func (s *Store) current() *View {
 	}
 	v := &View{AuthStore: over(r, s.tokens, s.cfg.BcryptCost), fence: fence, on: r.UnsafeReadAuthEnabled(), records: r, alarms: r.alarms(s.cfg.Logger)}
 	v.tokensSince = tokensSince(v, kept)
+	v.usersSince, v.replaced = usersSince(v, old), make(chan struct{})
 	s.view.Store(v)
+	if old != nil {
+		close(old.replaced)
+	}
 	return v
 }
 

@@ -407,7 +407,8 @@ func TestWatchOnLaggingNode(t *testing.T) {
 	}
 	f.write()
 	close(written)
-	if resp, err := w.Recv(); classify(err) != refused {
+	// The failed confirmation ends the stream, unless the new settings cancel the watch first.
+	if resp, err := w.Recv(); classify(err) != refused && !resp.GetCanceled() {
 		t.Errorf("got %v, %v", resp, err)
 	}
 }

@@ -34,12 +34,7 @@ func (s *Settings) Settings() (pdpb.Fence, []pdpb.Setting) {
 // WaitSettings implements auth.Settings.
 func (s *Settings) WaitSettings(ctx context.Context, fence pdpb.Fence) error {
 	for {
-		s.mu.Lock()
-		if s.changed == nil {
-			s.changed = make(chan struct{})
-		}
-		changed := s.changed
-		s.mu.Unlock()
+		changed := s.Changed()
 		if now, _ := s.Settings(); now >= fence {
 			return nil
 		}
@@ -49,6 +44,24 @@ func (s *Settings) WaitSettings(ctx context.Context, fence pdpb.Fence) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// Changed implements auth.Settings.
+func (s *Settings) Changed() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.changed == nil {
+		s.changed = make(chan struct{})
+	}
+	return s.changed
+}
+
+// Mark implements auth.Settings.
+func (s *Settings) Mark() pdpb.Mark { return s.oracle.Mark() }
+
+// WaitRevision implements auth.Settings.
+func (s *Settings) WaitRevision(ctx context.Context, rev mvcc.Revision) error {
+	return s.oracle.WaitRevision(ctx, rev)
 }
 
 // directoryChanged must not block.

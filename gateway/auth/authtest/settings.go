@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"braid/gateway/auth"
 	"braid/mvcc"
@@ -108,4 +109,30 @@ func (n *Node) ReadPoint(context.Context) (pdpb.ReadPoint, error) {
 	n.Group.mu.Lock()
 	defer n.Group.mu.Unlock()
 	return pdpb.ReadPoint{Rev: n.Revision(), Fence: n.Group.fence}, nil
+}
+
+// Changed implements auth.Settings.
+func (n *Node) Changed() <-chan struct{} {
+	n.Group.mu.Lock()
+	defer n.Group.mu.Unlock()
+	return n.Group.changed
+}
+
+// Mark implements auth.Settings. A node that is held back still knows the group's position.
+func (n *Node) Mark() pdpb.Mark {
+	n.Group.mu.Lock()
+	defer n.Group.mu.Unlock()
+	return pdpb.Mark{Rev: n.Revision(), Fence: n.Group.fence}
+}
+
+// WaitRevision implements auth.Settings.
+func (n *Node) WaitRevision(ctx context.Context, rev mvcc.Revision) error {
+	for n.Mark().Rev < rev {
+		select {
+		case <-time.After(time.Millisecond):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }

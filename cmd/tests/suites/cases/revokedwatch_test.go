@@ -1,0 +1,162 @@
+package cases
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
+
+	tc "braid/cmd/tests/testcluster"
+)
+
+// readers is a cluster with authentication, whose users may read the keys "a" and "z" by roles of those names.
+type readers struct {
+	*tc.Cluster
+	root *clientv3.Client
+}
+
+func startSplit(t *testing.T, size int, args ...string) *tc.Cluster {
+	return tc.New(t, bounds, tc.Braid(t), size, append(args, "--region-split-keys=m", "--bcrypt-cost=4")...).StartAll()
+}
+
+func enableReaders(t *testing.T, c *tc.Cluster) readers {
+	c.EnableAuth("pw")
+	r := readers{c, tc.Dial(t, clientv3.Config{Endpoints: tc.URLs(c.Nodes[0]), Username: "root", Password: "pw"})}
+	for _, key := range []string{"a", "z"} {
+		tc.Value(r.root.RoleAdd(bounds.Context(t), key))(t)
+		tc.Value(r.root.RoleGrantPermission(bounds.Context(t), key, key, "", clientv3.PermissionType(clientv3.PermRead)))(t)
+	}
+	return r
+}
+
+// add adds a user, and returns its client of an endpoint.
+func (r readers) add(t *testing.T, user, endpoint string) *clientv3.Client {
+	ctx := bounds.Context(t)
+	tc.Value(r.root.UserAdd(ctx, user, "pw"))(t)
+	tc.Value(r.root.UserGrantRole(ctx, user, "a"))(t)
+	tc.Value(r.root.UserGrantRole(ctx, user, "z"))(t)
+	return tc.Dial(t, clientv3.Config{Endpoints: []string{endpoint}, Username: user, Password: "pw"})
+}
+
+func (r readers) put(t *testing.T, key string) int64 {
+	return tc.Value(r.root.Put(bounds.Context(t), key, "secret"))(t).Header.Revision
+}
+
+// watch returns a watch that has delivered an event. It keeps the last response, as watchKey does.
+func (r readers) watch(t *testing.T, client *clientv3.Client, key string) clientv3.WatchChan {
+	watch, responses := client.Watch(t.Context(), key, clientv3.WithCreatedNotify()), make(chan clientv3.WatchResponse, 100)
+	go func() {
+		defer close(responses)
+		for resp := range watch {
+			responses <- resp
+		}
+	}()
+	await(t, "the creation", responses)
+	tc.Must(t, awaitEvent(bounds.Context(t), responses, r.put(t, key)))
+	return responses
+}
+
+func TestRevokedWatchEnds(t *testing.T) {
+	parallel(t)
+	r := enableReaders(t, startSplit(t, 3))
+	endpoint := tc.URLs(r.Nodes[2])[0]
+	for name, revoke := range map[string]func(user string) error{
+		"deleted": func(user string) error { return tc.ErrOf(r.root.UserDelete(bounds.Context(t), user)) },
+		"revoked": func(user string) error { return tc.ErrOf(r.root.UserRevokeRole(bounds.Context(t), user, "a")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			watch := r.watch(t, r.add(t, name, endpoint), "a")
+			tc.Must(t, revoke(name))
+			r.put(t, "a")
+			if resp := await(t, "the denial", watch); !strings.Contains(fmt.Sprint(resp.Err()), "permission denied") {
+				t.Errorf("got %v, %v", resp.Events, resp.Err())
+			}
+		})
+	}
+
+	t.Run("one of two", func(t *testing.T) {
+		login := tc.Value(r.add(t, "two", endpoint).Authenticate(bounds.Context(t), "two", "pw"))(t)
+		ctx := metadata.AppendToOutgoingContext(bounds.Context(t), rpctypes.TokenFieldNameGRPC, login.Token)
+		stream := tc.Value(pb.NewWatchClient(tc.Conn(t, r.Nodes[2].Endpoint())).Watch(ctx))(t)
+		for _, key := range []string{"a", "z"} {
+			tc.Must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key)}}}))
+			tc.Value(stream.Recv())(t)
+		}
+		r.put(t, "z") // its event shows that both watches are confirmed
+		tc.Value(stream.Recv())(t)
+		tc.Value(r.root.UserRevokeRole(bounds.Context(t), "two", "a"))(t)
+		r.put(t, "a")
+		if resp := tc.Value(stream.Recv())(t); resp.WatchId != 0 || resp.CompactRevision != 0 || !strings.Contains(resp.CancelReason, "permission denied") {
+			t.Fatalf("got %v", resp)
+		}
+		r.put(t, "z")
+		if resp := tc.Value(stream.Recv())(t); resp.WatchId != 1 || len(resp.Events) != 1 {
+			t.Errorf("the permitted watch got %v", resp)
+		}
+	})
+
+	// Patroni before 4.1 ignores a cancellation, and reads its keys again only if the response ends.
+	t.Run("JSON", func(t *testing.T) {
+		login := tc.Value(r.add(t, "json", endpoint).Authenticate(bounds.Context(t), "json", "pw"))(t)
+		req := tc.Value(http.NewRequestWithContext(bounds.Context(t), http.MethodPost, endpoint+"/v3/watch", strings.NewReader(`{"create_request":{"key":"YQ=="}}`)))(t)
+		req.Header.Set("Authorization", login.Token)
+		resp := tc.Value(http.DefaultClient.Do(req))(t)
+		defer resp.Body.Close()
+		body := bufio.NewReader(resp.Body)
+		tc.Value(body.ReadString('\n'))(t)
+		r.put(t, "a")
+		tc.Value(body.ReadString('\n'))(t)
+		tc.Value(r.root.UserDelete(bounds.Context(t), "json"))(t)
+		if rest, err := io.ReadAll(body); err != nil || !strings.Contains(string(rest), "permission denied") {
+			t.Errorf("got %q, %v", rest, err)
+		}
+	})
+}
+
+func TestPermittedWatchStays(t *testing.T) {
+	parallel(t)
+	r := enableReaders(t, startSplit(t, 1, "--auth-token-ttl=1"))
+	endpoint := tc.URLs(r.Nodes[0])[0]
+	watches := []clientv3.WatchChan{r.watch(t, r.add(t, "idle", endpoint), "a"), r.watch(t, r.add(t, "changed", endpoint), "a")}
+	r.watch(t, r.add(t, "other", endpoint), "a")
+	time.Sleep(2500 * time.Millisecond) // the tokens expire
+	ctx := bounds.Context(t)
+	tc.Value(r.root.UserChangePassword(ctx, "changed", "new"))(t)
+	tc.Value(r.root.UserRevokeRole(ctx, "idle", "z"))(t)
+	tc.Value(r.root.UserDelete(ctx, "other"))(t)
+	rev := r.put(t, "a")
+	for _, watch := range watches {
+		tc.Must(t, awaitEvent(ctx, watch, rev))
+	}
+}
+
+// etcd's gRPC proxy makes all watches as the user who watched first. The others must not fall silent when it is deleted.
+func TestRevokedWatchThroughProxy(t *testing.T) {
+	parallel(t)
+	c := startSplit(t, 1)
+	proxy := c.StartGRPCProxy()
+	r := enableReaders(t, c)
+	first, second := r.watch(t, r.add(t, "first", proxy), "a"), r.add(t, "second", proxy)
+	watch := r.watch(t, second, "z")
+	r.watch(t, r.add(t, "third", proxy), "z")
+	tc.Value(r.root.UserDelete(bounds.Context(t), "third"))(t)
+	last := r.put(t, "z")
+	tc.Must(t, awaitEvent(bounds.Context(t), watch, last))
+
+	tc.Value(r.root.UserDelete(bounds.Context(t), "first"))(t)
+	r.put(t, "a")
+	if resp := await(t, "the cancellation", first); !resp.Canceled {
+		t.Fatalf("the deleted user got %v", resp.Events)
+	}
+	if resp := await(t, "the cancellation", watch); resp.CompactRevision != last+1 {
+		t.Errorf("the other user got %+v, want to resume at %d", resp, last+1)
+	}
+}
