@@ -35,7 +35,7 @@ func TestRestartKeepsTheSpool(t *testing.T) {
 	t.Parallel()
 	source, v, home := newBraid(t, 1).start(), newVolume(t), t.TempDir()
 	identity, recipient := newKey(t)
-	v.env = []string{"HOME=" + home}
+	v.env = []string{"HOME=" + home, "TMPDIR=" + home}
 	b := v.backup(source, "--encrypt-to", recipient).await(source.put("k", "first"))
 	v.mount(t.TempDir())
 	b.awaitLog("the repository has disappeared") // from here on, the spool only grows
