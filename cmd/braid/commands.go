@@ -182,7 +182,7 @@ func regionCommand() *cobra.Command {
 			}
 			return splitRegions(cmd, &f, keys)
 		}}
-	cmd := group("region", "list, split, merge and move regions, or transfer their leadership", list, split, transfer, moveCommand(&f), explainCommand(&f), mergeCommand(&f))
+	cmd := group("region", "list, split, merge, move and verify regions, or transfer their leadership", list, split, transfer, moveCommand(&f), explainCommand(&f), mergeCommand(&f), regionVerifyCommand(&f))
 	f.register(cmd)
 	return cmd
 }

@@ -230,9 +230,9 @@ func TestAdminCommands(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"region list", 0, "REGION  START    END    LEADER  REPLICAS  SIZE    EPOCH  TERM  APPLIED  REVISION  RETAINED\n" +
-			"2       (first)  \"m\"    n1      n1,n2     1.5GiB  1      5     17       40        0\n" +
-			"3       \"m\"      (end)  n1      n1,n2     0B      1      6     21       40        1\n"},
+		{"region list", 0, "REGION  START    END    LEADER  REPLICAS  SIZE    EPOCH  TERM  APPLIED  REVISION  RETAINED  COMPARED\n" +
+			"2       (first)  \"m\"    n1      n1,n2     1.5GiB  1      5     17       40        0         never\n" +
+			"3       \"m\"      (end)  n1      n1,n2     0B      1      6     21       40        1         never\n"},
 		{"region transfer 3 n2", 0, "region 3 is led by n2\n"},
 		{"region transfer 2 b2", 0, "region 2 is led by n2\n"},
 		{"region transfer 2 161", 0, "region 2 is led by n1\n"},

@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
 	"text/tabwriter"
+	"time"
 
 	"github.com/dustin/go-humanize"
 
@@ -91,6 +93,7 @@ func printRegions(w io.Writer, format string, rs []*adminpb.Region, n storeNames
 			Revision      int64  `json:"revision"`
 			ItemsRetained uint64 `json:"itemsRetained"`
 			DiskBytes     uint64 `json:"diskBytes"`
+			ComparedAt    string `json:"comparedAt,omitempty"`
 		}
 		out := make([]region, len(rs))
 		for i, r := range rs {
@@ -98,7 +101,7 @@ func printRegions(w io.Writer, format string, rs []*adminpb.Region, n storeNames
 			for j, p := range r.Peers {
 				peers[j] = peer{p.Replica, n.on(p.Store), pdpb.Role(p.Role).String()}
 			}
-			out[i] = region{r.Id, r.StartKey, r.EndKey, r.Epoch, r.Incarnation, peers, n.leader(r.LeaderStore), r.Term, r.AppliedIndex, r.Revision, r.ItemsRetained, r.DiskBytes}
+			out[i] = region{r.Id, r.StartKey, r.EndKey, r.Epoch, r.Incarnation, peers, n.leader(r.LeaderStore), r.Term, r.AppliedIndex, r.Revision, r.ItemsRetained, r.DiskBytes, comparedAt(r)}
 		}
 		return printJSON(w, struct {
 			Regions []region `json:"regions"`
@@ -114,9 +117,17 @@ func printRegions(w io.Writer, format string, rs []*adminpb.Region, n storeNames
 			return value
 		}
 		rows[i] = []string{fmt.Sprint(r.Id), keyField(r.StartKey, "(first)"), keyField(r.EndKey, "(end)"), n.of(r.LeaderStore), peerList(r.Peers, n),
-			local(sizeField(r.DiskBytes)), fmt.Sprint(r.Epoch), local(fmt.Sprint(r.Term)), local(fmt.Sprint(r.AppliedIndex)), local(fmt.Sprint(r.Revision)), local(fmt.Sprint(r.ItemsRetained))}
+			local(sizeField(r.DiskBytes)), fmt.Sprint(r.Epoch), local(fmt.Sprint(r.Term)), local(fmt.Sprint(r.AppliedIndex)), local(fmt.Sprint(r.Revision)), local(fmt.Sprint(r.ItemsRetained)),
+			local(cmp.Or(comparedAt(r), "never"))}
 	}
-	return table(w, "REGION START END LEADER REPLICAS SIZE EPOCH TERM APPLIED REVISION RETAINED", rows)
+	return table(w, "REGION START END LEADER REPLICAS SIZE EPOCH TERM APPLIED REVISION RETAINED COMPARED", rows)
+}
+
+func comparedAt(r *adminpb.Region) string {
+	if r.ComparedAt == 0 {
+		return ""
+	}
+	return time.Unix(r.ComparedAt, 0).UTC().Format(time.RFC3339)
 }
 
 // peerList names the stores of replicas, with every role other than voter.

@@ -31,8 +31,8 @@ func TestTablesKeepTheirFields(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, table := range map[string]string{
-		`2 (first) "a\x20b" n1 n1 953B 1 5 17 40 0`:        regions.String(),
-		`3 "a\x20b" (end) n1 n1 - 1 - - - -`:               regions.String(),
+		`2 (first) "a\x20b" n1 n1 953B 1 5 17 40 0 never`:  regions.String(),
+		`3 "a\x20b" (end) n1 n1 - 1 - - - - -`:             regions.String(),
 		"1 n1 up false 0 0 0 - 0.0 MiB 0.5 MiB 3072.0 MiB": stores.String(),
 		"n1 - up 0% 3072.0 MiB 0 0/s 0/s -":                scheduler.String(),
 		"n1 - up 0% 3072.0 MiB 0 0/s 0/s 2 1.0 MiB -":      copying.String(), // newer columns come last

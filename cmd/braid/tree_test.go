@@ -44,6 +44,7 @@ var examples = []string{
 	"region merge 2 3",
 	"+ region split x y",
 	"+ region list",
+	"+ region verify",
 	"+ region explain a",
 	"+ pd status",
 	"+ pd convert multi-group",

@@ -74,8 +74,8 @@ initial-cluster-token: my-cluster
 #auto-compaction-mode: periodic
 auto-compaction-retention: 1h
 
-# Comparisons of replicas are off by default; see corruption.md.
-corrupt-check-time: 6h
+# How often the replicas of each region are compared; see corruption.md.
+#corrupt-check-time: 72h
 # Such as CompactHashCheck=true,InitialCorruptCheck=true.
 #feature-gates:
 #compact-hash-check-time: 1m

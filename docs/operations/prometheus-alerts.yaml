@@ -210,6 +210,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has corruption that it cannot repair."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#corruption
+      - alert: BraidReplicasDiffer
+        expr: max by (job) (braid_regions_differing) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has replicas that hold different data."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#corruption
       - alert: BraidCorruptionRepaired
         expr: |
           braid_quarantined_states > 0

@@ -28,6 +28,16 @@ func (t *Table) Recheck(span mvcc.Span) {
 	}
 }
 
+// Audit has Maintain compare every count of span with a scan.
+func (t *Table) Audit(span mvcc.Span) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	from, to := t.overlappingLocked(span)
+	for _, b := range t.buckets[from:to] {
+		b.suspect, t.due = true, true
+	}
+}
+
 // RetryUnreadable lets Maintain return the buckets whose scans have failed once more.
 func (t *Table) RetryUnreadable() {
 	t.mu.Lock()

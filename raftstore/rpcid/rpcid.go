@@ -74,11 +74,13 @@ const (
 	DiskStatus = 130 // sizes, and whether the disk is slow
 )
 
-// Health and corruption checks (136 to 139).
+// Health and corruption checks (136 to 140).
 const (
 	HealthNotice = 136 // the sender's replicas that have problems
 	Digest       = 137 // hash a replica
 	Suspect      = 138 // the receiver's replica differs from the majority
+	Compared     = 139 // the outcome of a comparison; older releases refuse it
+	RepairTurn   = 140 // one store restarts for a repair at a time; likewise
 )
 
 // Administration (151 to 160).

@@ -5,6 +5,9 @@ import (
 	"braid/pd/pdpb"
 )
 
+// LedgerBits mark the position records that say when the store's data was copied and compared. The host ignores them.
+const LedgerBits = progressBit | 1<<60
+
 // Suspend stops a replica whose data must not be served any more. Its log, data and claim stay until the store
 // restarts.
 func (h *Host) Suspend(id pdpb.RegionID) error {

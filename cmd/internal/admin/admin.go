@@ -17,6 +17,7 @@ import (
 	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/store"
+	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -64,6 +65,7 @@ type Config struct {
 	Placement      Placement
 	NameOf         func(raftid.StoreID) string // of a removed member
 	Unfit          func(raftid.StoreID) bool   // as of its last probe
+	Compared       func(mvcc.Span) time.Time   // when the local data last was; zero if never
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
 }

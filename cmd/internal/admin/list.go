@@ -76,6 +76,11 @@ func (s *Server) leader(d *pdpb.Descriptor, remote map[raftid.GroupID]raftid.Sto
 	return cmp.Or(remote[d.ID], leader)
 }
 
+// RegionLeader returns the store that leads a region, as far as this node can tell.
+func (s *Server) RegionLeader(ctx context.Context, d *pdpb.Descriptor) raftid.StoreID {
+	return s.leader(d, s.remoteLeaders(ctx, []pdpb.Descriptor{*d}))
+}
+
 // describeLeaders replaces the term, position and size of each region by its leader's, where that responds.
 func (s *Server) describeLeaders(ctx context.Context, regions []*adminpb.Region) {
 	byID, requests := map[uint64]*adminpb.Region{}, map[raftid.StoreID]*adminpb.ListRegionsResponse{}
@@ -95,6 +100,7 @@ func (s *Server) describeLeaders(ctx context.Context, regions []*adminpb.Region)
 		for _, led := range resp.Regions {
 			if r := byID[led.Id]; r != nil {
 				r.Term, r.AppliedIndex, r.Revision, r.ItemsRetained, r.DiskBytes = led.Term, led.AppliedIndex, led.Revision, led.ItemsRetained, led.DiskBytes
+				r.ComparedAt = led.ComparedAt
 			}
 		}
 	}
@@ -114,6 +120,7 @@ func (s *Server) describeReplica(r *adminpb.Region) bool {
 	if size, err := s.cfg.Sizer.SpanBytes(st.Position.Descriptor.Span); err == nil { // otherwise it is shown as unknown
 		r.DiskBytes = size
 	}
+	r.ComparedAt = max(s.cfg.Compared(st.Position.Descriptor.Span).Unix(), 0)
 	return true
 }
 

@@ -38,8 +38,8 @@ func TestExampleFileSuitsProduction(t *testing.T) {
 	if len(c.ListenMetricsURLs) == 0 || slices.ContainsFunc(c.ListenMetricsURLs, Secure) {
 		t.Errorf("metrics URLs %v, want some without TLS", c.ListenMetricsURLs)
 	}
-	if c.AutoCompactionRetention != "1h" || c.CorruptCheckTime != 6*time.Hour {
-		t.Errorf("retention %q and corruption checks every %v, want 1h and 6h", c.AutoCompactionRetention, c.CorruptCheckTime)
+	if c.AutoCompactionRetention != "1h" || c.CorruptCheckTime != 72*time.Hour {
+		t.Errorf("retention %q and corruption checks every %v, want 1h and 72h", c.AutoCompactionRetention, c.CorruptCheckTime)
 	}
 }
 

@@ -240,7 +240,7 @@ var Table = []Flag{
 		value: text(func(c *Config) *string { return &c.AutoCompactionRetention })},
 	{Name: "auto-compaction-mode", Default: "periodic", Usage: "How to interpret --auto-compaction-retention: periodic (a duration) or revision (a count).",
 		value: text(func(c *Config) *string { return &c.AutoCompactionMode })},
-	{Name: "corrupt-check-time", Kind: Duration, plausible: int64(time.Second), Default: "0s", Usage: "Pause between hash comparisons of the replicas of all regions that this node leads; 0 disables them.",
+	{Name: "corrupt-check-time", Kind: Duration, plausible: int64(time.Second), Default: "72h0m0s", Usage: "How often the replicas of each region are compared in the background; 0 disables that, and the comparisons of new copies.",
 		value: duration(func(c *Config) *time.Duration { return &c.CorruptCheckTime })},
 	{Name: "compact-hash-check-time", Kind: Duration, plausible: int64(time.Second), Default: "1m0s", Usage: "With the CompactHashCheck feature gate, how often to compare replicas if there was a new compaction.",
 		value: duration(func(c *Config) *time.Duration { return &c.CompactHashCheckTime })},

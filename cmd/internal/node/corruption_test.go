@@ -186,6 +186,7 @@ func TestDivergedReplicaHeals(t *testing.T) {
 			if testing.Short() {
 				break
 			}
+			c.awaitAgreement(n, "z")
 		}
 	})
 }
@@ -209,6 +210,7 @@ func TestCorruptionFeatureGates(t *testing.T) {
 	})
 	c.eventually("the replica is rebuilt", func() bool { return n.readsBack("z", "right") && n.repaired("z", "right") })
 
+	c.awaitAgreement(n, "z")
 	c.nodes[1].diverge("z", "wrong")
 	c.eventually("a compaction finds the difference", func() bool {
 		resp, err := n.kv.Put(within(t), &pb.PutRequest{Key: []byte("a")})

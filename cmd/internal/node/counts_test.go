@@ -111,3 +111,18 @@ func TestWrongStoredCounts(t *testing.T) {
 		})
 	}
 }
+
+func TestComparisonChecksStoredCounts(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, splitAt("b", "c", "d"), checkOften)
+	c.start(c.nodes...)
+	n := c.nodes[0]
+	n.put("b", "v")
+	n.put("c", "v")
+	c.eventually("right counts are checked", func() bool { return n.comparisons("match") > 20 && n.awaitBucket("b", "c") == 1 })
+	if n.countLogs("wrong stored key count") > 0 {
+		t.Fatal("a right count was reported as wrong")
+	}
+	n.miscount("b", true)
+	c.eventually("the count is corrected", func() bool { return n.awaitBucket("b", "c") == 6 })
+}

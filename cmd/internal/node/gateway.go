@@ -72,6 +72,7 @@ func (n *Node) startGateway() error {
 				Deletions: gateway.Deletions(n.watches, n.users), Logger: n.log}
 			backups.Register(s)
 			n.recovery.Register(s)
+			n.repair.Checker().Register(s, n.admin.RegionLeader)
 			n.standby.Register(s)
 		},
 	}

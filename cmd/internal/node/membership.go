@@ -20,6 +20,7 @@ func (n *Node) openMembership() {
 		Strict: !n.cfg.DisableStrictReconfigCheck, LearnersMax: n.cfg.MaxLearners(),
 		Connected: func(id raftid.StoreID) (time.Duration, bool) { return n.net.ConnectedFor(id), n.net.Alive(id) },
 		Transfer:  n.store.Leaders.Transfer, Policy: n.schedulerPolicy(), Store: n.store.Load,
+		AdmitChange: func(ctx context.Context, c pdpb.PeerChange) error { return n.repair.Checker().AdmitChange(ctx, c) },
 		EnsureLevel: func(ctx context.Context, exempt raftid.StoreID) error {
 			err := n.ensureLevel(ctx, exempt)
 			if _, held := errors.AsType[*admission.LevelError](err); held {

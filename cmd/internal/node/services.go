@@ -49,6 +49,10 @@ func (n *Node) openServices(dial transport.Config) error {
 	if err := n.openOracle(); err != nil {
 		return err
 	}
+	err := n.repair.OpenLedger(n.engine, n.identity.Starts)
+	if err != nil {
+		return err
+	}
 	n.openStore()
 	n.openWatches()
 	if err := n.openUsers(); err != nil {
@@ -63,7 +67,7 @@ func (n *Node) openServices(dial transport.Config) error {
 	n.openMembership()
 	n.admin = admin.NewServer(admin.Config{
 		ClusterID: n.cluster, Peers: n.peers, Oracle: n.oracle, Store: n.store, Sizer: n.engine, Placement: n.membership,
-		NameOf: n.peering.NameOf, Unfit: n.net.Unfit, RequestTimeout: n.requestTimeout(), Logger: n.log,
+		NameOf: n.peering.NameOf, Unfit: n.net.Unfit, Compared: n.repair.Ledger.Compared, RequestTimeout: n.requestTimeout(), Logger: n.log,
 	})
 	n.recovery = online.New(online.Config{
 		Peers: n.peers, Oracle: n.oracle, Host: n.host, Raft: n.raft, Router: n.router, Repair: n.repair.Store, Logger: n.log,
@@ -176,7 +180,7 @@ func (n *Node) openStore() {
 		StatsInterval: n.tuning.scheduler.Interval, Rest: n.tuning.scheduler.Rest, Tuning: n.tuning.Tuning, RecoveryDelay: leaseOptions(n.cfg.ElectionTimeout()).RecoveryDelay(),
 		LastChoice: n.cfg.LastChoice, History: n.identity.History,
 		Host: n.host, Oracle: n.oracle, Raft: n.raft, WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk,
-		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store,
+		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store, Copies: n.repair.Ledger,
 		CaughtUp:  func() bool { return n.health.CaughtUp() },
 		DiskMeter: &n.diskMeter, Pacer: &n.pacer,
 		Deferred: func() map[uint64]int64 { return backlog(n).TakeDeferred() },
@@ -229,6 +233,7 @@ func (n *Node) openDiagnostics() {
 		Health: n.health, Logger: n.log, Serving: n.serving.Load, Revision: n.current, Scheduler: n.membership.SchedulerStatus,
 		Standby: n.standby.Report, Zones: n.zones, Usage: n.usage, Limits: n.limits, Requests: &n.latency, CPUs: n.cpus, CPUUsed: n.tuning.CPUUsed, MemoryBudget: n.memory.Bytes,
 		Generation: n.peering.Generation(), Rivals: reportRivals(n.peering), Certificates: certificates, Registry: n.registry,
+		Differences: func() []integrity.Difference { return n.repair.Checker().Differences() },
 		Memory: func() budget.Stats {
 			if !n.serving.Load() { // the gateway may not exist yet
 				return budget.Stats{}

@@ -66,6 +66,7 @@ type Config struct {
 	Peers   *peercall.Endpoint
 	Pins    *pin.Service
 	Repair  Repair
+	Copies  Copies
 
 	// CaughtUp reports whether the local voters have caught up since the start.
 	CaughtUp func() bool
@@ -89,6 +90,12 @@ type Config struct {
 type Repair interface {
 	HideWithheld(positions map[uint64][]byte)
 	Withheld(mvcc.Span) bool
+}
+
+// Copies records which data came from another store (Q7).
+type Copies interface {
+	// Install runs install, which replaces the data of span.
+	Install(span mvcc.Span, install func() error) error
 }
 
 // Tuning holds the sizes and times that no flag sets. Tests make them tiny.

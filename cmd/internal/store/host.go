@@ -33,7 +33,7 @@ func (s *Store) hostConfig() host.Config {
 			Recent: newKeyCache(c.Memory.KeyCache), Tallies: region.NewTallies(region.TallyOptions{Bytes: c.Memory.KeyCounts}),
 			ReadAhead: func(a *region.ReadAhead) { s.server.Pool.ReadAhead(a) },
 		},
-		Engine: hostEngine{c.Engine, c.Metrics, c.Repair}, Groups: groups, Logs: groups, Subscriber: hostSubscriber{c.Oracle.Client},
+		Engine: hostEngine{c.Engine, c.Metrics, c.Repair, c.Copies}, Groups: groups, Logs: groups, Subscriber: hostSubscriber{c.Oracle.Client},
 		Observe: c.Observe, Wake: s.wake, Preferred: s.Leaders.preferred, Restored: c.Restored, RecoveryDelay: c.RecoveryDelay, Logger: c.Logger,
 		GC: host.GCOptions{Grace: c.GCGrace, FloorWait: 10 * time.Second, Pacer: s.GC.Pacer, Pins: c.Pins},
 	}
@@ -69,6 +69,7 @@ type hostEngine struct {
 	*engine.Engine
 	metrics *gateway.StorageMetrics
 	repair  Repair
+	copies  Copies
 }
 
 func (e hostEngine) Positions() (map[uint64][]byte, error) {
@@ -94,7 +95,18 @@ func (e hostEngine) Import(group uint64, span mvcc.Span) (region.StateImport, er
 	if err != nil {
 		return nil, err
 	}
-	return timedImport{i, e.metrics, time.Now()}, nil
+	return timedImport{recordedImport{i, span, e.copies}, e.metrics, time.Now()}, nil
+}
+
+// recordedImport marks an incoming snapshot as a copy.
+type recordedImport struct {
+	region.StateImport
+	span   mvcc.Span
+	copies Copies
+}
+
+func (i recordedImport) Install(position []byte) error {
+	return i.copies.Install(i.span, func() error { return i.StateImport.Install(position) })
 }
 
 // timedImport measures an incoming snapshot.

@@ -206,6 +206,7 @@ type Region struct {
 	Revision      int64                  `protobuf:"varint,10,opt,name=revision,proto3" json:"revision,omitempty"`                                // likewise: the revision it is complete through
 	ItemsRetained uint64                 `protobuf:"varint,11,opt,name=items_retained,json=itemsRetained,proto3" json:"items_retained,omitempty"` // order items that pd still keeps for the region
 	DiskBytes     uint64                 `protobuf:"varint,12,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`             // about what the answering node's replica takes on the disk
+	ComparedAt    int64                  `protobuf:"varint,13,opt,name=compared_at,json=comparedAt,proto3" json:"compared_at,omitempty"`          // when that replica was last compared with its peers, in Unix seconds; 0: never, or unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -320,6 +321,13 @@ func (x *Region) GetItemsRetained() uint64 {
 func (x *Region) GetDiskBytes() uint64 {
 	if x != nil {
 		return x.DiskBytes
+	}
+	return 0
+}
+
+func (x *Region) GetComparedAt() int64 {
+	if x != nil {
+		return x.ComparedAt
 	}
 	return 0
 }
@@ -2074,7 +2082,7 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\ffrom_leaders\x18\x03 \x01(\bR\vfromLeaders\"[\n" +
 	"\x13ListRegionsResponse\x120\n" +
 	"\aregions\x18\x01 \x03(\v2\x16.braid.admin.v1.RegionR\aregions\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xf0\x02\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\x91\x03\n" +
 	"\x06Region\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
@@ -2089,7 +2097,9 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	" \x01(\x03R\brevision\x12%\n" +
 	"\x0eitems_retained\x18\v \x01(\x04R\ritemsRetained\x12\x1d\n" +
 	"\n" +
-	"disk_bytes\x18\f \x01(\x04R\tdiskBytes\"\xa1\x01\n" +
+	"disk_bytes\x18\f \x01(\x04R\tdiskBytes\x12\x1f\n" +
+	"\vcompared_at\x18\r \x01(\x03R\n" +
+	"comparedAt\"\xa1\x01\n" +
 	"\x04Peer\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\x12-\n" +

@@ -198,16 +198,28 @@ func (c *Cluster) stalledApply(m *doctorpb.Member) *Finding {
 	})
 }
 
-// corruption names each region once, although every node reports it.
 func (c *Cluster) corruption() []Finding {
 	f := Finding{
 		Code: "corrupt-region", Severity: Critical, Area: MVCC,
 		Next: []Step{{"Follow docs/operations/corruption.md. Stop each node that holds a replica in turn, and check its data.", "braid debug verify --data-dir DATA_DIR"}},
 	}
+	return c.regionFaults(f, doctorpb.ReplicaFault_CORRUPT, "corruption in %s cannot be repaired from other replicas")
+}
+
+func (c *Cluster) differences() []Finding {
+	f := Finding{
+		Code: "replicas-differ", Severity: Critical, Area: MVCC,
+		Next: []Step{{"Start any member that is down, and compare again. If that decides nothing, choose a copy as in docs/operations/corruption.md.", "braid region verify"}},
+	}
+	return c.regionFaults(f, doctorpb.ReplicaFault_DIFFERS, "the replicas of %s hold different data")
+}
+
+// regionFaults names each region once, although several nodes report it. summary formats their number.
+func (c *Cluster) regionFaults(f Finding, kind doctorpb.ReplicaFault_Kind, summary string) []Finding {
 	seen := map[uint64]bool{}
 	for _, m := range c.reporters {
 		for _, fault := range m.Report.Faults {
-			if fault.Kind == doctorpb.ReplicaFault_CORRUPT && !seen[fault.Group] {
+			if fault.Kind == kind && !seen[fault.Group] {
 				seen[fault.Group] = true
 				c.addGroup(&f, fault.Group, Printable(fault.Detail))
 			}
@@ -216,7 +228,7 @@ func (c *Cluster) corruption() []Finding {
 	if len(seen) == 0 {
 		return nil
 	}
-	f.Summary = "corruption in " + Count(len(seen), "region") + " cannot be repaired from other replicas"
+	f.Summary = fmt.Sprintf(summary, Count(len(seen), "region"))
 	return []Finding{f}
 }
 

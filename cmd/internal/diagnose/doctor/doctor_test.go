@@ -134,6 +134,7 @@ func findingCases() []findingCase {
 		{"corruption", "critical corrupt-region[3]", func(s fixture) {
 			s.each(func(r *pb.NodeReport) { r.Faults = []*pb.ReplicaFault{{Group: 3, Kind: pb.ReplicaFault_CORRUPT}} })
 		}},
+		{"different replicas", "critical replicas-differ[3]", fault(pb.ReplicaFault_DIFFERS)},
 		{"rebuild", "warning replica-rebuilding@n4[3]", fault(pb.ReplicaFault_REBUILDING)},
 		{"snapshot", "warning replica-catching-up@n4[3]", fault(pb.ReplicaFault_CATCHING_UP)},
 		{"only copy is down", "critical no-quorum[3] node-down@n5 replica-rebuilding@n3[3] replica-rebuilding@n4[3]", func(s fixture) {

@@ -105,6 +105,10 @@ var sections = []section{
 		meaning: "A region is corrupt, and cannot be repaired from other replicas.",
 		action:  "Follow the [runbook for corruption](corruption.md).",
 	}, {
+		code:    "replicas-differ",
+		meaning: "The replicas of a region hold different data, so clients may read wrong values. The finding ends when all voters agree.",
+		action:  "A replica that is known to be wrong is repaired automatically. Otherwise see what the [verdict](corruption.md#differences) requires.",
+	}, {
 		code: "too-few-voters",
 		meaning: "Regions have fewer voters than configured, for the reason that the finding gives. A voter that is down still counts. " +
 			"The finding is critical if a region has a single voter, and no member can take another.",

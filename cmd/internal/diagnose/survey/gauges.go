@@ -69,6 +69,9 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 			r.Faults = append(r.Faults, &doctorpb.ReplicaFault{Group: uint64(p.Region), Kind: kind, Detail: strings.ToValidUTF8(p.Detail, "?")})
 		}
 	}
+	for _, d := range c.Differences() {
+		r.Faults = append(r.Faults, &doctorpb.ReplicaFault{Group: uint64(d.Region), Kind: doctorpb.ReplicaFault_DIFFERS, Detail: d.Evidence})
+	}
 	if records, last := c.Audit.Dropped(); records > 0 {
 		r.AuditLoss = &doctorpb.AuditLoss{Records: records, AgeSeconds: time.Since(last).Seconds()}
 	}

@@ -27,6 +27,7 @@ import (
 	"braid/cmd/internal/limit"
 	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/peercall"
+	"braid/cmd/internal/rescue/integrity"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/store"
 	"braid/cmd/internal/trust"
@@ -95,6 +96,7 @@ type Config struct {
 	Logger    *zap.Logger
 
 	Certificates trust.Certificates
+	Differences  func() []integrity.Difference
 
 	// What the process may use, and the CPU time that it has used.
 	CPUs         float64

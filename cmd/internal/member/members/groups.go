@@ -18,9 +18,29 @@ import (
 	"braid/raftstore/raftid"
 )
 
+// admitTimeout leaves the step itself most of the call's time. The planner repeats a step that was not admitted.
+const admitTimeout = callTimeout / 3
+
 var errNotLeader = errors.New("the group is not led by this store")
 
 func (s *Service) serveChange(_ raftid.StoreID, c pdpb.PeerChange, reply func(peercall.None, error)) {
+	if s.cfg.AdmitChange == nil || c.Kind != pdpb.EnterJoint || s.cfg.LedGroup(c.Group) == nil {
+		s.change(c, reply)
+		return
+	}
+	s.cfg.Peers.Tasks.Go(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, admitTimeout)
+		defer cancel()
+		err := s.cfg.AdmitChange(ctx, c)
+		if err != nil {
+			reply(peercall.None{}, err)
+			return
+		}
+		s.change(c, reply)
+	})
+}
+
+func (s *Service) change(c pdpb.PeerChange, reply func(peercall.None, error)) {
 	if g := s.cfg.LedGroup(c.Group); g == nil {
 		reply(peercall.None{}, errNotLeader)
 	} else {

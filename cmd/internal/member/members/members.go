@@ -52,6 +52,8 @@ type Config struct {
 	Changed <-chan struct{}
 	// LedGroup returns the local replica of a group if it leads, else nil.
 	LedGroup func(raftid.GroupID) Group
+	// AdmitChange, if set, may delay or refuse a step that demotes a voter of a group that this store leads.
+	AdmitChange func(context.Context, pdpb.PeerChange) error
 	// Transfer asks a group's leader to transfer leadership; if optional, only to a replica that keeps up.
 	Transfer func(ctx context.Context, leader raftid.StoreID, group raftid.GroupID, to raftid.ReplicaID, optional bool) error
 	// EnsureLevel raises the cluster version if need be, without the consent of an exempt member that is down.

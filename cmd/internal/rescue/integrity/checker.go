@@ -1,13 +1,15 @@
 // Package integrity compares the replicas of regions by their hashes at one read point.
 //
-// A region's leader asks all replicas. It tells a replica that differs from the majority, which then repeats the
-// comparison and acts only on its own result. A comparison writes no log entry and wakes no region.
+// Any store can ask all replicas of a region. It tells a replica that differs from the majority, which then repeats
+// the comparison and acts only on its own result. Each store keeps a Ledger of the outcomes, from which it schedules
+// further comparisons. A comparison writes no log entry and wakes no region.
 package integrity
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -17,7 +19,6 @@ import (
 	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/rescue/integrity/integritypb"
 	"braid/cmd/internal/task"
-	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -28,7 +29,7 @@ import (
 const (
 	// conflictRounds is how often voters must differ without a majority. The deciding replica may have missed a round.
 	conflictRounds = 3
-	// suspectsMax bounds the queue of requested comparisons. The leader's next pass repeats a refused request.
+	// suspectsMax bounds the queue of requested comparisons. The next comparison repeats a refused request.
 	suspectsMax = 256
 	// progressEvery keeps the checks of small stores out of the log.
 	progressEvery = 10 * time.Second
@@ -42,12 +43,16 @@ var (
 	suspectCall = peercall.Method[*integritypb.SuspectRequest, peercall.None]{
 		ID: rpcid.Suspect, Level: pdpb.LevelMembership, Request: peercall.Proto[integritypb.SuspectRequest](), Response: peercall.Empty(),
 	}
+	outcomeCall = peercall.Method[*integritypb.Outcome, peercall.None]{
+		ID: rpcid.Compared, Level: pdpb.LevelMembership, Timeout: waitMax, Request: peercall.Proto[integritypb.Outcome](), Response: peercall.Empty(),
+	}
 )
 
 // Order is the store's view of PD.
 type Order interface {
 	ReadPoint(context.Context) (pdpb.ReadPoint, error)
 	Mark() pdpb.Mark
+	Regions() []pdpb.Descriptor
 }
 
 // Config connects a Checker to its store.
@@ -56,16 +61,19 @@ type Config struct {
 	Host   *host.Host
 	Engine *engine.Engine
 	Order  Order
+	Ledger *Ledger
 	// Log returns the bounds of a region's local log.
 	Log func(pdpb.RegionID) LogBounds
-	// Interval is the pause between passes. CompactInterval is how often to look for a new compaction, which also
-	// starts a pass. Zero disables either.
+	// Interval is the age at which a comparison is repeated; zero also disables the comparisons of copies.
+	// CompactInterval is how often to look for a new compaction, which starts a pass; zero disables that.
 	Interval, CompactInterval time.Duration
-	// RetryPause separates the rounds of a comparison without a majority.
+	// RetryPause is the shortest pause before a comparison is repeated.
 	RetryPause time.Duration
 	// Diverged is called if local replicas differ from the majority.
 	Diverged func([]pdpb.Descriptor)
-	// Conflict is called if a region's voters differ and there is no majority.
+	// Rebuilding reports whether the replicas that were last passed to Diverged still lack their data.
+	Rebuilding func() bool
+	// Conflict is called if all voters of a region have responded, and no hash has a majority.
 	Conflict func(d pdpb.Descriptor, evidence string)
 	Registry prometheus.Registerer
 	Logger   *zap.Logger
@@ -73,10 +81,13 @@ type Config struct {
 
 // Checker runs and serves comparisons. It is safe for concurrent use.
 type Checker struct {
-	cfg       Config
-	scanning  chan struct{} // admits one scan at a time
-	suspects  chan pdpb.RegionID
-	releasing atomic.Bool // the local replicas may be dropped, so they prove nothing
+	cfg        Config
+	scanning   chan struct{} // admits one scan at a time
+	suspects   chan *integritypb.SuspectRequest
+	hashing    regionSet // the local replicas that a comparison is reading
+	turns      turns
+	departures departures
+	releasing  atomic.Bool // the local replicas may be dropped, so they prove nothing
 
 	matched, partial, mismatched, skipped prometheus.Counter
 }
@@ -88,73 +99,19 @@ func New(cfg Config) *Checker {
 	}, []string{"result"})
 	cfg.Registry.MustRegister(checks)
 	c := &Checker{
-		cfg: cfg, scanning: make(chan struct{}, 1), suspects: make(chan pdpb.RegionID, suspectsMax),
+		cfg: cfg, scanning: make(chan struct{}, 1), suspects: make(chan *integritypb.SuspectRequest, suspectsMax),
 		matched: checks.WithLabelValues("match"), partial: checks.WithLabelValues("partial"),
 		mismatched: checks.WithLabelValues("mismatch"), skipped: checks.WithLabelValues("skipped"),
 	}
+	c.turns = turns{peers: cfg.Peers, hold: turnHoldPauses * cfg.RetryPause, rebuilding: cfg.Rebuilding}
+	c.registerGauges()
 	digestCall.Handle(cfg.Peers, c.digest)
+	turnCall.Handle(cfg.Peers, c.turns.serve)
+	outcomeCall.Handle(cfg.Peers, c.record)
 	suspectCall.HandleInline(cfg.Peers, func(_ raftid.StoreID, req *integritypb.SuspectRequest, reply func(peercall.None, error)) {
-		reply(peercall.None{}, c.suspect(pdpb.RegionID(req.Region)))
+		reply(peercall.None{}, c.suspect(req))
 	})
 	return c
-}
-
-// Run checks the regions that this store leads, until ctx ends.
-func (c *Checker) Run(ctx context.Context) {
-	periodic, compaction := after(c.cfg.Interval), after(c.cfg.CompactInterval)
-	var checked mvcc.Revision
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-periodic:
-			c.pass(ctx)
-			periodic = after(c.cfg.Interval)
-		case <-compaction:
-			if floor := c.cfg.Order.Mark().Floor; floor > checked {
-				checked = floor
-				if c.pass(ctx) {
-					c.cfg.Logger.Info("finished compaction hash check", zap.Int64("compact-revision", int64(floor)))
-				}
-			}
-			compaction = after(c.cfg.CompactInterval)
-		}
-	}
-}
-
-func after(d time.Duration) <-chan time.Time {
-	if d <= 0 {
-		return nil
-	}
-	return time.After(d)
-}
-
-// pass reports whether it compared every replica of the regions that this store leads.
-func (c *Checker) pass(ctx context.Context) bool {
-	replicas := c.cfg.Host.All()
-	report := c.progress(len(replicas))
-	var incomplete []uint64
-	for i, r := range replicas {
-		if !r.Leading() {
-			continue
-		}
-		d := r.Descriptor()
-		v, err := c.compare(ctx, &d)
-		if err != nil {
-			c.logInterrupted(ctx, err)
-			return false
-		}
-		c.notify(ctx, &d, v.outliers)
-		if !v.complete {
-			incomplete = append(incomplete, uint64(d.ID))
-		}
-		report(i + 1)
-	}
-	if len(incomplete) > 0 {
-		c.cfg.Logger.Warn("corruption check did not compare every replica of some regions",
-			zap.Int("count", len(incomplete)), zap.Uint64s("regions", incomplete[:min(len(incomplete), namedMax)]))
-	}
-	return len(incomplete) == 0
 }
 
 // progress returns a function that logs how many replicas are done, at most once in progressEvery.
@@ -168,77 +125,23 @@ func (c *Checker) progress(replicas int) func(done int) {
 	}
 }
 
-// notify tells replicas to check themselves (Q2).
-func (c *Checker) notify(ctx context.Context, d *pdpb.Descriptor, stores []raftid.StoreID) {
-	for _, store := range stores {
-		if _, err := suspectCall.Call(ctx, c.cfg.Peers, store, &integritypb.SuspectRequest{Region: uint64(d.ID)}); err != nil {
-			c.logFor(d).Warn("failed to notify a diverged replica", zap.Stringer("member-id", store), zap.Error(err))
-		}
-	}
-}
-
-func (c *Checker) suspect(id pdpb.RegionID) error {
-	select {
-	case c.suspects <- id:
-		return nil
-	default:
-		return fmt.Errorf("%d replicas already wait for a check", suspectsMax)
-	}
-}
-
-// RunSuspects checks the local replicas that their leaders suspect, until ctx ends.
-func (c *Checker) RunSuspects(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case id := <-c.suspects:
-			if r := c.cfg.Host.Served(id); r != nil {
-				c.checkSuspect(ctx, r)
-			}
-		}
-	}
-}
-
-func (c *Checker) checkSuspect(ctx context.Context, r *host.Replica) {
-	settled, diverged := c.checkLocal(ctx, []*host.Replica{r})
-	if len(settled) == 0 && !diverged && ctx.Err() == nil {
-		d := r.Descriptor()
-		c.logFor(&d).Warn("failed to compare a replica that its leader suspects; the leader's next pass asks again")
-	}
-}
-
-// checkLocal compares local replicas with their peers, and passes those that differ from the majority to Diverged.
-// It returns the ranges that need no further comparison: their hash is the majority's, or they have raised the alarm.
-func (c *Checker) checkLocal(ctx context.Context, replicas []*host.Replica) (settled []mvcc.Span, anyDiverged bool) {
-	var diverged []pdpb.Descriptor
-	report := c.progress(len(replicas))
-	for i, r := range replicas {
-		d, v, err := c.compareCaughtUp(ctx, r)
-		if err != nil {
-			c.logInterrupted(ctx, err)
-			break
-		}
-		switch {
-		case slices.Contains(v.outliers, c.cfg.Peers.Self):
-			diverged = append(diverged, d)
-		case v.local && (v.majority || v.conflict):
-			settled = append(settled, d.Span)
-		}
-		report(i + 1)
-	}
-	if len(diverged) > 0 {
-		c.cfg.Diverged(diverged)
-	}
-	return settled, len(diverged) > 0
+// comparison is one round of a region's comparison.
+type comparison struct {
+	verdict
+	region   pdpb.Descriptor
+	point    pdpb.ReadPoint
+	got      digests
+	failures map[raftid.StoreID]error
+	keep     raftid.StoreID // the member whose data the operator has declared right, or zero
+	skipped  string         // why no replica was asked
 }
 
 // compareCaughtUp first waits for a lagging replica, for as long as it applies its backlog. It skips one that has stalled.
-func (c *Checker) compareCaughtUp(ctx context.Context, r *host.Replica) (pdpb.Descriptor, verdict, error) {
+func (c *Checker) compareCaughtUp(ctx context.Context, r *host.Replica, keep raftid.StoreID) (comparison, error) {
 	point, err := c.readPoint(ctx)
 	if err != nil {
 		c.skipped.Inc()
-		return pdpb.Descriptor{}, verdict{}, err
+		return comparison{}, err
 	}
 	for {
 		before := r.Applied().Item
@@ -247,60 +150,112 @@ func (c *Checker) compareCaughtUp(ctx context.Context, r *host.Replica) (pdpb.De
 		cancel()
 		d := r.Descriptor()
 		if err == nil {
-			v, err := c.compare(ctx, &d)
-			return d, v, err
+			return c.compare(ctx, &d, keep)
 		}
 		if ctx.Err() != nil || r.Applied().Item == before {
 			c.skipped.Inc()
 			c.logFor(&d).Debug("replica has not caught up for a comparison", zap.Error(err))
-			return d, verdict{}, ctx.Err()
+			return comparison{region: d}, ctx.Err()
 		}
 		c.logFor(&d).Info("corruption check waits for a replica to catch up")
 	}
 }
 
-// compare judges a region and reports a lasting conflict. An error means that no region can be compared now.
-func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor) (verdict, error) {
-	if d.Joint() || !digestCall.Supported(c.cfg.Peers) {
+// compare judges a region, tells its replicas the outcome and reports a lasting conflict. An error means that no
+// region can be compared now.
+func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor, keep raftid.StoreID) (comparison, error) {
+	x := comparison{region: *d, keep: keep}
+	if d.Joint() {
+		x.skipped = "its voters are changing"
+	} else if !digestCall.Supported(c.cfg.Peers) {
+		x.skipped = "cluster version 1 has no comparisons"
+	}
+	if x.skipped != "" {
 		c.skipped.Inc()
-		return verdict{}, nil
+		return x, nil
 	}
 	for round := 1; ; round++ {
-		point, err := c.readPoint(ctx)
+		var err error
+		x.point, err = c.readPoint(ctx)
 		if err != nil {
 			c.skipped.Inc()
-			return verdict{}, err
+			return comparison{}, err
 		}
-		got := c.collect(ctx, d, point)
+		x.got, x.failures = c.collect(ctx, d, x.point)
 		if err := ctx.Err(); err != nil {
-			return verdict{}, err
+			return comparison{}, err
 		}
-		v := judge(d, got)
-		v.complete = len(got) == len(d.Peers)
-		v.local = got[c.cfg.Peers.Self] != nil
-		switch {
-		case v.mismatch():
-			c.mismatched.Inc()
-			c.logFor(d).Error("replica hashes differ", zap.Int64("revision", int64(point.Rev)),
-				zap.Int64("compact-revision", int64(point.Floor)), zap.String("hashes", got.describe(d)), zap.Bool("majority", v.majority))
-		case v.complete:
-			c.matched.Inc()
-		case v.majority && v.local:
-			c.partial.Inc()
-		default:
-			c.skipped.Inc()
-		}
-		if !v.conflict {
-			return v, nil
+		x.verdict = judge(d, x.got, keep)
+		c.count(&x)
+		c.announce(ctx, &x)
+		// A voter that has not responded may yet make a majority. The ledgers have the comparison repeated.
+		if !x.conflict || !x.allVoters || keep != 0 {
+			return x, nil
 		}
 		if round == conflictRounds {
-			c.cfg.Conflict(*d, fmt.Sprintf("no majority for a hash at revision %d (%s)", point.Rev, got.describe(d)))
-			return v, nil
+			c.cfg.Conflict(*d, fmt.Sprintf("no majority for a hash at revision %d (%s)", x.point.Rev, x.got.describe(d, c.nameOf)))
+			return x, nil
 		}
 		if err := task.Sleep(ctx, c.cfg.RetryPause); err != nil {
-			return verdict{}, err
+			return comparison{}, err
 		}
 	}
+}
+
+func (c *Checker) count(x *comparison) {
+	switch {
+	case x.differs:
+		c.mismatched.Inc()
+		c.logFor(&x.region).Error("replica hashes differ", zap.Int64("revision", int64(x.point.Rev)),
+			zap.Int64("compact-revision", int64(x.point.Floor)), zap.String("hashes", x.got.describe(&x.region, c.nameOf)),
+			zap.Bool("majority", x.majority), zap.String("verdict", x.explain(c.nameOf)))
+	case x.complete:
+		c.matched.Inc()
+	case x.majority && x.got[c.cfg.Peers.Self] != nil:
+		c.partial.Inc()
+	default:
+		c.skipped.Inc()
+	}
+}
+
+// announce sends the outcome to the ledgers. A replica that misses it is only compared again sooner.
+func (c *Checker) announce(ctx context.Context, x *comparison) {
+	if !x.majority && !x.differs {
+		return
+	}
+	var difference string
+	if x.differs {
+		difference = fmt.Sprintf("%s (%s)", x.explain(c.nameOf), x.got.describe(&x.region, c.nameOf))
+	}
+	outcomes := map[raftid.StoreID]*integritypb.Outcome{}
+	for store, r := range x.got {
+		if r.Stamp != 0 {
+			outcomes[store] = &integritypb.Outcome{
+				StartKey: x.region.Span.Start, EndKey: x.region.Span.End, Stamp: r.Stamp,
+				Trust: x.earned(store), Difference: difference, Unanimous: x.unanimous(),
+			}
+		}
+	}
+	_, failures := outcomeCall.CallEach(ctx, c.cfg.Peers, outcomes)
+	for store, err := range failures {
+		if ctx.Err() == nil {
+			c.logFor(&x.region).Warn("failed to record a comparison", zap.Stringer("member-id", store), zap.Error(err))
+		}
+	}
+}
+
+// record also has the stored key counts checked. They are local, so no hash covers them.
+func (c *Checker) record(_ context.Context, o *integritypb.Outcome) (peercall.None, error) {
+	span := spanOf(o.StartKey, o.EndKey)
+	if o.Unanimous {
+		c.cfg.Engine.Counts().Audit(span)
+	}
+	return peercall.None{}, c.cfg.Ledger.record(o, time.Now())
+}
+
+func (c *Checker) nameOf(store raftid.StoreID) string {
+	m, _ := c.cfg.Peers.Table().Member(store)
+	return cmp.Or(strings.ToValidUTF8(m.Name, "?"), store.String())
 }
 
 func (c *Checker) readPoint(ctx context.Context) (pdpb.ReadPoint, error) {

@@ -3,6 +3,7 @@ package integrity
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -24,19 +25,51 @@ const (
 	pauseMax = 50 * time.Millisecond
 )
 
+var errDown = errors.New("the member is down")
+
 // collect asks all replicas at once, so that they pin their state before a compaction can pass the point.
-func (c *Checker) collect(ctx context.Context, d *pdpb.Descriptor, point pdpb.ReadPoint) digests {
-	var stores []raftid.StoreID
-	for _, p := range d.Peers {
-		stores = append(stores, p.Store)
-	}
-	got, failures := digestCall.CallAll(ctx, c.cfg.Peers, stores, &integritypb.DigestRequest{
+func (c *Checker) collect(ctx context.Context, d *pdpb.Descriptor, point pdpb.ReadPoint) (digests, map[raftid.StoreID]error) {
+	req := &integritypb.DigestRequest{
 		Region: uint64(d.ID), Epoch: d.Epoch, Cut: uint64(point.Cut), Revision: int64(point.Rev), CompactRevision: int64(point.Floor),
-	})
-	for store, err := range failures {
-		c.logFor(d).Debug("replica did not provide a hash", zap.Stringer("member-id", store), zap.Error(err))
 	}
-	return got
+	got, failures := digests{}, map[raftid.StoreID]error{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, p := range d.Peers {
+		wg.Go(func() {
+			resp, err := c.askWhileAlive(ctx, p.Store, req)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				c.logFor(d).Debug("replica did not provide a hash", zap.Stringer("member-id", p.Store), zap.Error(err))
+				failures[p.Store] = err
+			} else {
+				got[p.Store] = resp
+			}
+		})
+	}
+	wg.Wait()
+	return got, failures
+}
+
+// askWhileAlive gives up on a store that counts as down, as one with a stalled disk does, because a move may be waiting.
+func (c *Checker) askWhileAlive(ctx context.Context, store raftid.StoreID, req *integritypb.DigestRequest) (*integritypb.DigestResponse, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel(nil)
+	watcher.Go(func() {
+		for task.Sleep(ctx, c.cfg.RetryPause) == nil {
+			if !c.cfg.Peers.Alive(store) {
+				cancel(errDown)
+			}
+		}
+	})
+	resp, err := digestCall.Call(ctx, c.cfg.Peers, store, req)
+	if err != nil && (errors.Is(context.Cause(ctx), errDown) || !c.cfg.Peers.Alive(store)) {
+		return nil, errDown
+	}
+	return resp, err
 }
 
 // digest hashes the local replica, or fails if that cannot show the requested state (Q1).
@@ -50,6 +83,7 @@ func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (r
 	if err := r.AwaitCut(waiting, pdpb.Cut(req.Cut)); err != nil {
 		return nil, err
 	}
+	stamp := c.cfg.Ledger.stamp() // before the pin, so that it predates any copy that the pin misses
 	state, err := c.cfg.Engine.Snapshot()
 	if err != nil {
 		return nil, err
@@ -75,6 +109,8 @@ func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (r
 	if req.SkipScan {
 		return resp, nil
 	}
+	resp.Stamp, resp.Trust = stamp, c.cfg.Ledger.status(pos.Descriptor.Span).trust
+	defer c.hashing.add(r.ID())()
 	atRest := len(pos.Prepared) == 0 && r.Stats().Window == 0 && r.Applied().Item == pos.Item
 
 	select {
@@ -97,4 +133,33 @@ func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (r
 		resp.Records, resp.Item = sum.Records[:], pos.Item
 	}
 	return resp, nil
+}
+
+// regionSet counts regions. The zero value is ready for concurrent use.
+type regionSet struct {
+	mu     sync.Mutex
+	counts map[pdpb.RegionID]int
+}
+
+func (s *regionSet) add(id pdpb.RegionID) (remove func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.counts == nil {
+		s.counts = map[pdpb.RegionID]int{}
+	}
+	s.counts[id]++
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.counts[id]--
+		if s.counts[id] == 0 {
+			delete(s.counts, id)
+		}
+	}
+}
+
+func (s *regionSet) has(id pdpb.RegionID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.counts[id] > 0
 }

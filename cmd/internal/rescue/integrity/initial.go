@@ -39,13 +39,20 @@ func NewInitialCheck(c *Checker, replicas []*host.Replica, directory func() []pd
 }
 
 // Round compares what it can, logs what is left, and reports whether the check is over.
-func (ic *InitialCheck) Round(ctx context.Context) (over bool) {
+// A store that is not serving yet repairs at once, because it would otherwise serve what it knows to be wrong.
+func (ic *InitialCheck) Round(ctx context.Context, serving bool) (over bool) {
 	cfg := &ic.checker.cfg
 	replicas := slices.DeleteFunc(cfg.Host.All(), func(r *host.Replica) bool {
 		return !r.Initialized() || !overlapsAny(ic.pending, r.Descriptor().Span)
 	})
-	settled, diverged := ic.checker.checkLocal(ctx, replicas)
-	if diverged || ctx.Err() != nil {
+	settled, diverged := ic.checker.checkLocal(ctx, replicas, nil)
+	if len(diverged) > 0 {
+		repairing := ic.checker.repair(ctx, diverged, serving)
+		if repairing {
+			return true
+		}
+	}
+	if ctx.Err() != nil {
 		return true // the next start checks again
 	}
 	for _, span := range settled {
@@ -68,7 +75,7 @@ func (ic *InitialCheck) Round(ctx context.Context) (over bool) {
 // Finish repeats Round until the check is over or ctx ends.
 func (ic *InitialCheck) Finish(ctx context.Context) {
 	for pause := ic.checker.cfg.RetryPause; task.Sleep(ctx, pause) == nil; pause = min(2*pause, initialPauseMax) {
-		over := ic.Round(ctx)
+		over := ic.Round(ctx, true)
 		if over {
 			return
 		}

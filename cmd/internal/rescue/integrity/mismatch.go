@@ -45,7 +45,7 @@ func (m *Mismatches) moveTo(pending map[pdpb.RegionID]retry) {
 }
 
 // RunMismatches compares the regions added to m, until ctx ends. Any replica may be the corrupt one, and may be down
-// or still deleting, so a comparison is repeated until all of them respond and agree.
+// or still deleting, so a comparison is repeated until all of them respond or it finds a difference.
 func (c *Checker) RunMismatches(ctx context.Context, m *Mismatches) {
 	pending := map[pdpb.RegionID]retry{}
 	for task.Sleep(ctx, c.cfg.RetryPause) == nil {
@@ -56,7 +56,7 @@ func (c *Checker) RunMismatches(ctx context.Context, m *Mismatches) {
 			case c.settleMismatch(ctx, id):
 				delete(pending, id)
 			case r.rounds+1 == mismatchRounds:
-				c.cfg.Logger.Error("failed to confirm that the replicas agree after a mismatch; enable --corrupt-check-time", zap.Uint64("region", uint64(id)))
+				c.cfg.Logger.Error("failed to confirm that the replicas agree after a mismatch; run braid region verify", zap.Uint64("region", uint64(id)))
 				delete(pending, id)
 			default:
 				pending[id] = retry{r.rounds + 1, time.Now().Add(c.cfg.RetryPause << r.rounds)}
@@ -72,11 +72,11 @@ func (c *Checker) settleMismatch(ctx context.Context, id pdpb.RegionID) bool {
 		return false
 	}
 	d := r.Descriptor()
-	v, err := c.compare(ctx, &d)
+	x, err := c.compare(ctx, &d, 0)
 	if err != nil {
 		c.logInterrupted(ctx, err)
 		return false
 	}
-	c.notify(ctx, &d, v.outliers)
-	return v.complete && len(v.outliers) == 0 // a conflict has raised the alarm
+	c.notify(ctx, &x)
+	return x.differs || x.complete // the ledgers keep a difference until it is gone
 }

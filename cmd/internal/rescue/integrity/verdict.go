@@ -1,7 +1,9 @@
 package integrity
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"braid/cmd/internal/rescue/integrity/integritypb"
@@ -12,46 +14,106 @@ import (
 // digests are the responses to one request. Replicas that could not respond are absent.
 type digests map[raftid.StoreID]*integritypb.DigestResponse
 
-// verdict is the result of a comparison. The zero value means that too few replicas responded.
+// verdict is the result of a comparison.
 type verdict struct {
-	majority bool             // of all voters has one hash
-	outliers []raftid.StoreID // differ from that majority
-	conflict bool             // voters differ and there is no majority
-	complete bool             // every replica responded
-	local    bool             // the replica of the comparing store did
+	complete  bool // every replica responded
+	allVoters bool // every voter did
+	records   bool // the lease records were compared too
+	differs   bool // some replica differs from another
+	majority  bool // of all voters has one hash
+	conflict  bool // voters differ and there is no majority
+	// outliers are known to be wrong. It is empty if the replicas differ, but it is not known which are right.
+	outliers []raftid.StoreID
 }
 
-func (v verdict) mismatch() bool { return v.conflict || len(v.outliers) > 0 }
+func (v *verdict) unanimous() bool { return v.allVoters && !v.differs }
 
-// judge compares the replicas of a region that is not in a joint configuration (Q2).
-func judge(d *pdpb.Descriptor, got digests) verdict {
-	records := got.recordsComparable()
-	hashOf := func(r *integritypb.DigestResponse) string {
-		if records {
-			return string(r.Versions) + string(r.Records)
-		}
-		return string(r.Versions)
+// judge compares the replicas of a region that is not in a joint configuration (Q2). keep, unless it is zero, is the
+// store that an operator has declared right.
+func judge(d *pdpb.Descriptor, got digests, keep raftid.StoreID) verdict {
+	voters := d.Voters()
+	v := verdict{
+		complete:  len(got) == len(d.Peers),
+		allVoters: !slices.ContainsFunc(voters, func(s raftid.StoreID) bool { return got[s] == nil }),
 	}
-	var v verdict
+	// Keys come first, because a copy may have earned trust for them and not yet for its lease records.
+	hashOf, needed := keysHash, integritypb.Trust_KEYS
+	if got.distinct(keysHash) == 1 && got.recordsComparable() {
+		v.records, hashOf, needed = true, fullHash, integritypb.Trust_FULL
+	}
+	v.differs = got.distinct(hashOf) > 1
+
 	var winner string
-	voters, votes := d.Voters(), map[string]int{}
+	votes, witnesses := map[string]int{}, map[string]int{}
 	for _, store := range voters {
-		if r := got[store]; r != nil {
-			hash := hashOf(r)
-			if votes[hash]++; votes[hash] > len(voters)/2 {
-				v.majority, winner = true, hash
-			}
+		r := got[store]
+		if r == nil {
+			continue
+		}
+		hash := hashOf(r)
+		votes[hash]++
+		if r.Trust >= needed {
+			witnesses[hash]++
+		}
+		if votes[hash] > len(voters)/2 {
+			v.majority, winner = true, hash
 		}
 	}
-	if !v.majority {
-		return verdict{conflict: len(votes) > 1}
+	v.conflict = !v.majority && len(votes) > 1
+
+	// A replica and its copy are one witness, however large a majority they make.
+	known := v.majority && witnesses[winner] >= min(2, len(voters))
+	if keep != 0 {
+		known, winner = got[keep] != nil, hashOf(got[keep])
 	}
 	for _, p := range d.Peers {
-		if r := got[p.Store]; r != nil && hashOf(r) != winner {
+		if r := got[p.Store]; known && r != nil && hashOf(r) != winner {
 			v.outliers = append(v.outliers, p.Store)
 		}
 	}
 	return v
+}
+
+// earned returns the trust that a comparison gives a replica. One that agrees with all voters, or with two witnesses,
+// has inherited no fault that the others could reveal.
+func (x *comparison) earned(store raftid.StoreID) integritypb.Trust {
+	vouched := len(x.outliers) > 0 && x.keep == 0 && !slices.Contains(x.outliers, store)
+	switch {
+	case !vouched && !x.unanimous():
+		return integritypb.Trust_UNKNOWN
+	case x.records:
+		return integritypb.Trust_FULL
+	}
+	return integritypb.Trust_KEYS
+}
+
+// explain says what follows from a difference.
+func (v *verdict) explain(nameOf func(raftid.StoreID) string) string {
+	var names []string
+	for _, store := range v.outliers {
+		names = append(names, nameOf(store))
+	}
+	switch {
+	case len(names) > 0:
+		return "wrong data on " + strings.Join(names, " and ") + ", which will be rebuilt"
+	case !v.allVoters:
+		return "undecided until the other voters respond"
+	case v.majority:
+		return "undecided, because the replicas that agree may be copies of each other"
+	}
+	return "undecided, because no hash has a majority"
+}
+
+func keysHash(r *integritypb.DigestResponse) string { return string(r.GetVersions()) }
+
+func fullHash(r *integritypb.DigestResponse) string { return keysHash(r) + string(r.GetRecords()) }
+
+func (got digests) distinct(hashOf func(*integritypb.DigestResponse) string) int {
+	hashes := map[string]bool{}
+	for _, r := range got {
+		hashes[hashOf(r)] = true
+	}
+	return len(hashes)
 }
 
 // recordsComparable reports whether all replicas were at rest after the same item.
@@ -67,16 +129,22 @@ func (got digests) recordsComparable() bool {
 }
 
 // describe lists the members' hashes for an operator.
-func (got digests) describe(d *pdpb.Descriptor) string {
+func (got digests) describe(d *pdpb.Descriptor, nameOf func(raftid.StoreID) string) string {
 	var list []string
 	for _, p := range d.Peers {
-		if r := got[p.Store]; r == nil {
-			list = append(list, fmt.Sprintf("%s: no response", p.Store))
-		} else if got.recordsComparable() {
-			list = append(list, fmt.Sprintf("%s: keys %.6x leases %.6x", p.Store, r.Versions, r.Records))
-		} else {
-			list = append(list, fmt.Sprintf("%s: keys %.6x", p.Store, r.Versions))
-		}
+		list = append(list, nameOf(p.Store)+": "+cmp.Or(got.abbreviate(p.Store), "no response"))
 	}
 	return strings.Join(list, ", ")
+}
+
+// abbreviate returns a member's hashes, or "" if it gave none.
+func (got digests) abbreviate(store raftid.StoreID) string {
+	r := got[store]
+	switch {
+	case r == nil:
+		return ""
+	case got.recordsComparable():
+		return fmt.Sprintf("keys %.6x leases %.6x", r.Versions, r.Records)
+	}
+	return fmt.Sprintf("keys %.6x", r.Versions)
 }

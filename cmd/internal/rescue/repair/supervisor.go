@@ -26,6 +26,7 @@ import (
 type Supervisor struct {
 	Store      *Store
 	Mismatches integrity.Mismatches
+	Ledger     *integrity.Ledger // set by OpenLedger
 
 	fail    func(error)
 	node    Node
@@ -83,12 +84,21 @@ func (s *Supervisor) DropDiverged(e *engine.Engine) (err error) {
 	return err
 }
 
+// OpenLedger must precede the start of the replicas. starts counts the starts on the data directory.
+func (s *Supervisor) OpenLedger(e *engine.Engine, starts uint64) (err error) {
+	s.Ledger, err = integrity.OpenLedger(e, starts, time.Now())
+	return err
+}
+
+// Checker is nil before Attach.
+func (s *Supervisor) Checker() *integrity.Checker { return s.checker }
+
 // Restarting reports whether a repair is recorded for the next start.
 func (s *Supervisor) Restarting() bool { return s.restart.Load() }
 
 // Attach creates the checker, which serves peers from now on.
 func (s *Supervisor) Attach(n Node) {
-	n.Checks.Diverged = s.onDiverged
+	n.Checks.Ledger, n.Checks.Diverged, n.Checks.Rebuilding = s.Ledger, s.onDiverged, s.rebuilding
 	n.Checks.Conflict = func(d pdpb.Descriptor, evidence string) { s.raiseAlarm(0, d, evidence) } // etcd's id for "no majority"
 	s.node, s.checker = n, integrity.New(n.Checks)
 }
@@ -103,7 +113,7 @@ func (s *Supervisor) StartChecks(ctx context.Context) error {
 			return !r.Initialized() || slices.Contains(s.dropped, r.ID())
 		})
 		check := integrity.NewInitialCheck(s.checker, replicas, s.node.Regions)
-		over := check.Round(ctx)
+		over := check.Round(ctx, false)
 		if !over {
 			tasks.Go(check.Finish) // a region without a quorum must not keep the others from being served
 		}
@@ -113,7 +123,6 @@ func (s *Supervisor) StartChecks(ctx context.Context) error {
 	}
 	s.reportUnrepairable()
 	tasks.Go(s.checker.Run)
-	tasks.Go(s.checker.RunSuspects)
 	tasks.Go(func(ctx context.Context) { s.checker.RunMismatches(ctx, &s.Mismatches) })
 	return ctx.Err()
 }
@@ -126,7 +135,14 @@ func (s *Supervisor) onDiverged(regions []pdpb.Descriptor) {
 	for _, d := range regions {
 		err = errors.Join(err, s.Store.MarkDiverged(d.Span), s.node.Checks.Host.Suspend(d.ID))
 	}
-	s.stop(fmt.Errorf("the replica of region %d %v differs from the majority", regions[0].ID, regions[0].Span), err)
+	s.stop(fmt.Errorf("the replica of region %d %v differs from its peers", regions[0].ID, regions[0].Span), err)
+}
+
+func (s *Supervisor) rebuilding() bool {
+	return s.restart.Load() || slices.ContainsFunc(s.dropped, func(id pdpb.RegionID) bool {
+		r := s.node.Checks.Host.Get(id)
+		return r != nil && !r.Initialized()
+	})
 }
 
 // stop fails the node. It asks for a restart only if the repair was recorded.

@@ -132,6 +132,7 @@ func TestMonitoringRules(t *testing.T) {
 		"Overloaded":             {`braid_admission_refused_total{reason="waited"}`: rising, `braid_admission_refused_total{reason="full"}`: zero},
 		"MemoryPressure":         {"braid_memory_pool_refused_total{}": rising},
 		"Corruption":             {"braid_regions_corrupt{}": zero, `etcd_debugging_server_alarms{alarm_type="CORRUPT"}`: one},
+		"ReplicasDiffer":         {"braid_regions_differing{}": one},
 		"CorruptionRepaired":     {"braid_quarantined_states{}": zero, "braid_last_repair_timestamp_seconds{}": one},
 		"StandbyLagging":         {"braid_standby_lag_seconds{}": rising, `braid_standby_phase{phase="loading"}`: zero},
 		"StandbyFailed":          {"braid_standby_lag_seconds{}": rising, `braid_standby_phase{phase="failed"}`: one},

@@ -34,6 +34,7 @@ const (
 	ReplicaFault_CORRUPT     ReplicaFault_Kind = 1
 	ReplicaFault_REBUILDING  ReplicaFault_Kind = 2
 	ReplicaFault_CATCHING_UP ReplicaFault_Kind = 3
+	ReplicaFault_DIFFERS     ReplicaFault_Kind = 4
 )
 
 // Enum value maps for ReplicaFault_Kind.
@@ -43,12 +44,14 @@ var (
 		1: "CORRUPT",
 		2: "REBUILDING",
 		3: "CATCHING_UP",
+		4: "DIFFERS",
 	}
 	ReplicaFault_Kind_value = map[string]int32{
 		"STALLED":     0,
 		"CORRUPT":     1,
 		"REBUILDING":  2,
 		"CATCHING_UP": 3,
+		"DIFFERS":     4,
 	}
 )
 
@@ -2182,17 +2185,18 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\tPositions\x12\x1c\n" +
 	"\tcommitted\x18\x01 \x01(\x04R\tcommitted\x12\x18\n" +
 	"\aordered\x18\x02 \x01(\x04R\aordered\x12\x18\n" +
-	"\aapplied\x18\x03 \x01(\x04R\aapplied\"\xb7\x01\n" +
+	"\aapplied\x18\x03 \x01(\x04R\aapplied\"\xc4\x01\n" +
 	"\fReplicaFault\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x126\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\".braid.doctor.v1.ReplicaFault.KindR\x04kind\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"A\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"N\n" +
 	"\x04Kind\x12\v\n" +
 	"\aSTALLED\x10\x00\x12\v\n" +
 	"\aCORRUPT\x10\x01\x12\x0e\n" +
 	"\n" +
 	"REBUILDING\x10\x02\x12\x0f\n" +
-	"\vCATCHING_UP\x10\x03\"\xf5\x01\n" +
+	"\vCATCHING_UP\x10\x03\x12\v\n" +
+	"\aDIFFERS\x10\x04\"\xf5\x01\n" +
 	"\bActivity\x12\x18\n" +
 	"\aseconds\x18\x01 \x01(\x01R\aseconds\x12\x14\n" +
 	"\x05syncs\x18\x02 \x01(\x04R\x05syncs\x12!\n" +

@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: cmd/internal/rescue/integrity/integritypb/integrity.proto
 
-// Hash comparison between the replicas of a region. None of it is replicated or stored.
+// Hash comparison between the replicas of a region. None of it is replicated.
 
 package integritypb
 
@@ -22,6 +22,108 @@ const (
 	// Verify that runtime/protoimpl is sufficiently up-to-date.
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
+
+// Trust says whether a replica's agreement with another is evidence. A copy shares the faults of its source.
+type Trust int32
+
+const (
+	Trust_UNKNOWN Trust = 0 // an older release may have copied it
+	Trust_COPIED  Trust = 1 // since it last agreed with the other replicas
+	Trust_KEYS    Trust = 2 // its keys have agreed since, but its lease records were not comparable
+	Trust_FULL    Trust = 3
+)
+
+// Enum value maps for Trust.
+var (
+	Trust_name = map[int32]string{
+		0: "UNKNOWN",
+		1: "COPIED",
+		2: "KEYS",
+		3: "FULL",
+	}
+	Trust_value = map[string]int32{
+		"UNKNOWN": 0,
+		"COPIED":  1,
+		"KEYS":    2,
+		"FULL":    3,
+	}
+)
+
+func (x Trust) Enum() *Trust {
+	p := new(Trust)
+	*p = x
+	return p
+}
+
+func (x Trust) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Trust) Descriptor() protoreflect.EnumDescriptor {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_enumTypes[0].Descriptor()
+}
+
+func (Trust) Type() protoreflect.EnumType {
+	return &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_enumTypes[0]
+}
+
+func (x Trust) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Trust.Descriptor instead.
+func (Trust) EnumDescriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{0}
+}
+
+type RegionResult_Result int32
+
+const (
+	RegionResult_INCOMPLETE RegionResult_Result = 0
+	RegionResult_MATCH      RegionResult_Result = 1
+	RegionResult_DIFFERENT  RegionResult_Result = 2
+)
+
+// Enum value maps for RegionResult_Result.
+var (
+	RegionResult_Result_name = map[int32]string{
+		0: "INCOMPLETE",
+		1: "MATCH",
+		2: "DIFFERENT",
+	}
+	RegionResult_Result_value = map[string]int32{
+		"INCOMPLETE": 0,
+		"MATCH":      1,
+		"DIFFERENT":  2,
+	}
+)
+
+func (x RegionResult_Result) Enum() *RegionResult_Result {
+	p := new(RegionResult_Result)
+	*p = x
+	return p
+}
+
+func (x RegionResult_Result) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RegionResult_Result) Descriptor() protoreflect.EnumDescriptor {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_enumTypes[1].Descriptor()
+}
+
+func (RegionResult_Result) Type() protoreflect.EnumType {
+	return &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_enumTypes[1]
+}
+
+func (x RegionResult_Result) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RegionResult_Result.Descriptor instead.
+func (RegionResult_Result) EnumDescriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{10, 0}
+}
 
 type DigestRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -116,8 +218,11 @@ type DigestResponse struct {
 	Records []byte `protobuf:"bytes,2,opt,name=records,proto3" json:"records,omitempty"`
 	Item    uint64 `protobuf:"varint,3,opt,name=item,proto3" json:"item,omitempty"`
 	// The Raft index of the state and the end of the log. Release 0.2 sends neither.
-	AppliedIndex  *uint64 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3,oneof" json:"applied_index,omitempty"`
-	LastIndex     uint64  `protobuf:"varint,5,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	AppliedIndex *uint64 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3,oneof" json:"applied_index,omitempty"`
+	LastIndex    uint64  `protobuf:"varint,5,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	// Releases before 0.9 send neither. The stamp identifies the copy that was hashed, and is never zero.
+	Trust         Trust  `protobuf:"varint,6,opt,name=trust,proto3,enum=braid.integrity.v1.Trust" json:"trust,omitempty"`
+	Stamp         uint64 `protobuf:"varint,7,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -187,10 +292,25 @@ func (x *DigestResponse) GetLastIndex() uint64 {
 	return 0
 }
 
+func (x *DigestResponse) GetTrust() Trust {
+	if x != nil {
+		return x.Trust
+	}
+	return Trust_UNKNOWN
+}
+
+func (x *DigestResponse) GetStamp() uint64 {
+	if x != nil {
+		return x.Stamp
+	}
+	return 0
+}
+
 // Asks a store to compare its replica with the others.
 type SuspectRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Region        uint64                 `protobuf:"varint,1,opt,name=region,proto3" json:"region,omitempty"`
+	Keep          uint64                 `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"` // as in VerifyRequest; releases before 0.9 ignore it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -232,6 +352,599 @@ func (x *SuspectRequest) GetRegion() uint64 {
 	return 0
 }
 
+func (x *SuspectRequest) GetKeep() uint64 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+// Outcome tells a replica the result of a comparison in which it took part.
+type Outcome struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	StartKey      []byte                 `protobuf:"bytes,1,opt,name=start_key,json=startKey,proto3" json:"start_key,omitempty"`
+	EndKey        []byte                 `protobuf:"bytes,2,opt,name=end_key,json=endKey,proto3" json:"end_key,omitempty"`                // empty: no upper bound
+	Stamp         uint64                 `protobuf:"varint,3,opt,name=stamp,proto3" json:"stamp,omitempty"`                               // from the replica's response
+	Trust         Trust                  `protobuf:"varint,4,opt,name=trust,proto3,enum=braid.integrity.v1.Trust" json:"trust,omitempty"` // that the replica has earned
+	Difference    string                 `protobuf:"bytes,5,opt,name=difference,proto3" json:"difference,omitempty"`
+	Unanimous     bool                   `protobuf:"varint,6,opt,name=unanimous,proto3" json:"unanimous,omitempty"` // every voter gave a hash, and no replica differs
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Outcome) Reset() {
+	*x = Outcome{}
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Outcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Outcome) ProtoMessage() {}
+
+func (x *Outcome) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
+func (*Outcome) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Outcome) GetStartKey() []byte {
+	if x != nil {
+		return x.StartKey
+	}
+	return nil
+}
+
+func (x *Outcome) GetEndKey() []byte {
+	if x != nil {
+		return x.EndKey
+	}
+	return nil
+}
+
+func (x *Outcome) GetStamp() uint64 {
+	if x != nil {
+		return x.Stamp
+	}
+	return 0
+}
+
+func (x *Outcome) GetTrust() Trust {
+	if x != nil {
+		return x.Trust
+	}
+	return Trust_UNKNOWN
+}
+
+func (x *Outcome) GetDifference() string {
+	if x != nil {
+		return x.Difference
+	}
+	return ""
+}
+
+func (x *Outcome) GetUnanimous() bool {
+	if x != nil {
+		return x.Unanimous
+	}
+	return false
+}
+
+// TurnRequest asks that only one store may restart for a repair.
+type TurnRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Store         uint64                 `protobuf:"varint,1,opt,name=store,proto3" json:"store,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnRequest) Reset() {
+	*x = TurnRequest{}
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnRequest) ProtoMessage() {}
+
+func (x *TurnRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnRequest.ProtoReflect.Descriptor instead.
+func (*TurnRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *TurnRequest) GetStore() uint64 {
+	if x != nil {
+		return x.Store
+	}
+	return 0
+}
+
+type TurnResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Holder        uint64                 `protobuf:"varint,1,opt,name=holder,proto3" json:"holder,omitempty"` // the store whose turn it is
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnResponse) Reset() {
+	*x = TurnResponse{}
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnResponse) ProtoMessage() {}
+
+func (x *TurnResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnResponse.ProtoReflect.Descriptor instead.
+func (*TurnResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *TurnResponse) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
+}
+
+// LedgerHeader and LedgerRange are stored in the engine.
+type LedgerHeader struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Starts        uint64                 `protobuf:"varint,1,opt,name=starts,proto3" json:"starts,omitempty"`   // the directory's start count when the ledger was last opened
+	Created       int64                  `protobuf:"varint,2,opt,name=created,proto3" json:"created,omitempty"` // Unix nanoseconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LedgerHeader) Reset() {
+	*x = LedgerHeader{}
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LedgerHeader) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LedgerHeader) ProtoMessage() {}
+
+func (x *LedgerHeader) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LedgerHeader.ProtoReflect.Descriptor instead.
+func (*LedgerHeader) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *LedgerHeader) GetStarts() uint64 {
+	if x != nil {
+		return x.Starts
+	}
+	return 0
+}
+
+func (x *LedgerHeader) GetCreated() int64 {
+	if x != nil {
+		return x.Created
+	}
+	return 0
+}
+
+// LedgerRange describes the local data from a key up to the next range.
+type LedgerRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	StartKey      []byte                 `protobuf:"bytes,1,opt,name=start_key,json=startKey,proto3" json:"start_key,omitempty"`
+	Trust         Trust                  `protobuf:"varint,2,opt,name=trust,proto3,enum=braid.integrity.v1.Trust" json:"trust,omitempty"`
+	Compared      int64                  `protobuf:"varint,3,opt,name=compared,proto3" json:"compared,omitempty"` // Unix nanoseconds; 0: never
+	Difference    string                 `protobuf:"bytes,4,opt,name=difference,proto3" json:"difference,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LedgerRange) Reset() {
+	*x = LedgerRange{}
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LedgerRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LedgerRange) ProtoMessage() {}
+
+func (x *LedgerRange) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LedgerRange.ProtoReflect.Descriptor instead.
+func (*LedgerRange) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *LedgerRange) GetStartKey() []byte {
+	if x != nil {
+		return x.StartKey
+	}
+	return nil
+}
+
+func (x *LedgerRange) GetTrust() Trust {
+	if x != nil {
+		return x.Trust
+	}
+	return Trust_UNKNOWN
+}
+
+func (x *LedgerRange) GetCompared() int64 {
+	if x != nil {
+		return x.Compared
+	}
+	return 0
+}
+
+func (x *LedgerRange) GetDifference() string {
+	if x != nil {
+		return x.Difference
+	}
+	return ""
+}
+
+type VerifyRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	StartKey []byte                 `protobuf:"bytes,1,opt,name=start_key,json=startKey,proto3" json:"start_key,omitempty"`
+	EndKey   []byte                 `protobuf:"bytes,2,opt,name=end_key,json=endKey,proto3" json:"end_key,omitempty"` // empty: no upper bound
+	// The name or id of the member whose data is right. Replicas that differ from it are rebuilt.
+	Keep          string `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyRequest) Reset() {
+	*x = VerifyRequest{}
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyRequest) ProtoMessage() {}
+
+func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyRequest.ProtoReflect.Descriptor instead.
+func (*VerifyRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *VerifyRequest) GetStartKey() []byte {
+	if x != nil {
+		return x.StartKey
+	}
+	return nil
+}
+
+func (x *VerifyRequest) GetEndKey() []byte {
+	if x != nil {
+		return x.EndKey
+	}
+	return nil
+}
+
+func (x *VerifyRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+// VerifyResponse is sent for each region, and without one as a sign of life.
+type VerifyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Region        *RegionResult          `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	RegionsLeft   uint64                 `protobuf:"varint,2,opt,name=regions_left,json=regionsLeft,proto3" json:"regions_left,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyResponse) Reset() {
+	*x = VerifyResponse{}
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyResponse) ProtoMessage() {}
+
+func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyResponse.ProtoReflect.Descriptor instead.
+func (*VerifyResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *VerifyResponse) GetRegion() *RegionResult {
+	if x != nil {
+		return x.Region
+	}
+	return nil
+}
+
+func (x *VerifyResponse) GetRegionsLeft() uint64 {
+	if x != nil {
+		return x.RegionsLeft
+	}
+	return 0
+}
+
+type RegionResult struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Id             uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	StartKey       []byte                 `protobuf:"bytes,2,opt,name=start_key,json=startKey,proto3" json:"start_key,omitempty"`
+	EndKey         []byte                 `protobuf:"bytes,3,opt,name=end_key,json=endKey,proto3" json:"end_key,omitempty"` // empty: no upper bound
+	Result         RegionResult_Result    `protobuf:"varint,4,opt,name=result,proto3,enum=braid.integrity.v1.RegionResult_Result" json:"result,omitempty"`
+	Detail         string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
+	Revision       int64                  `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
+	LeasesCompared bool                   `protobuf:"varint,7,opt,name=leases_compared,json=leasesCompared,proto3" json:"leases_compared,omitempty"`
+	Replicas       []*ReplicaResult       `protobuf:"bytes,8,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *RegionResult) Reset() {
+	*x = RegionResult{}
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RegionResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RegionResult) ProtoMessage() {}
+
+func (x *RegionResult) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RegionResult.ProtoReflect.Descriptor instead.
+func (*RegionResult) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *RegionResult) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *RegionResult) GetStartKey() []byte {
+	if x != nil {
+		return x.StartKey
+	}
+	return nil
+}
+
+func (x *RegionResult) GetEndKey() []byte {
+	if x != nil {
+		return x.EndKey
+	}
+	return nil
+}
+
+func (x *RegionResult) GetResult() RegionResult_Result {
+	if x != nil {
+		return x.Result
+	}
+	return RegionResult_INCOMPLETE
+}
+
+func (x *RegionResult) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *RegionResult) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *RegionResult) GetLeasesCompared() bool {
+	if x != nil {
+		return x.LeasesCompared
+	}
+	return false
+}
+
+func (x *RegionResult) GetReplicas() []*ReplicaResult {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
+type ReplicaResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Store         uint64                 `protobuf:"varint,1,opt,name=store,proto3" json:"store,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Hash          string                 `protobuf:"bytes,3,opt,name=hash,proto3" json:"hash,omitempty"` // abbreviated; empty if there is an error
+	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	Outlier       bool                   `protobuf:"varint,5,opt,name=outlier,proto3" json:"outlier,omitempty"` // it is to be rebuilt
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicaResult) Reset() {
+	*x = ReplicaResult{}
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaResult) ProtoMessage() {}
+
+func (x *ReplicaResult) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaResult.ProtoReflect.Descriptor instead.
+func (*ReplicaResult) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ReplicaResult) GetStore() uint64 {
+	if x != nil {
+		return x.Store
+	}
+	return 0
+}
+
+func (x *ReplicaResult) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReplicaResult) GetHash() string {
+	if x != nil {
+		return x.Hash
+	}
+	return ""
+}
+
+func (x *ReplicaResult) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *ReplicaResult) GetOutlier() bool {
+	if x != nil {
+		return x.Outlier
+	}
+	return false
+}
+
 var File_cmd_internal_rescue_integrity_integritypb_integrity_proto protoreflect.FileDescriptor
 
 const file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDesc = "" +
@@ -243,17 +956,78 @@ const file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDesc = "
 	"\x03cut\x18\x03 \x01(\x04R\x03cut\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12)\n" +
 	"\x10compact_revision\x18\x05 \x01(\x03R\x0fcompactRevision\x12\x1b\n" +
-	"\tskip_scan\x18\x06 \x01(\bR\bskipScan\"\xb5\x01\n" +
+	"\tskip_scan\x18\x06 \x01(\bR\bskipScan\"\xfc\x01\n" +
 	"\x0eDigestResponse\x12\x1a\n" +
 	"\bversions\x18\x01 \x01(\fR\bversions\x12\x18\n" +
 	"\arecords\x18\x02 \x01(\fR\arecords\x12\x12\n" +
 	"\x04item\x18\x03 \x01(\x04R\x04item\x12(\n" +
 	"\rapplied_index\x18\x04 \x01(\x04H\x00R\fappliedIndex\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\x05 \x01(\x04R\tlastIndexB\x10\n" +
-	"\x0e_applied_index\"(\n" +
+	"last_index\x18\x05 \x01(\x04R\tlastIndex\x12/\n" +
+	"\x05trust\x18\x06 \x01(\x0e2\x19.braid.integrity.v1.TrustR\x05trust\x12\x14\n" +
+	"\x05stamp\x18\a \x01(\x04R\x05stampB\x10\n" +
+	"\x0e_applied_index\"<\n" +
 	"\x0eSuspectRequest\x12\x16\n" +
-	"\x06region\x18\x01 \x01(\x04R\x06regionB1Z/braid/cmd/internal/rescue/integrity/integritypbb\x06proto3"
+	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x12\n" +
+	"\x04keep\x18\x02 \x01(\x04R\x04keep\"\xc4\x01\n" +
+	"\aOutcome\x12\x1b\n" +
+	"\tstart_key\x18\x01 \x01(\fR\bstartKey\x12\x17\n" +
+	"\aend_key\x18\x02 \x01(\fR\x06endKey\x12\x14\n" +
+	"\x05stamp\x18\x03 \x01(\x04R\x05stamp\x12/\n" +
+	"\x05trust\x18\x04 \x01(\x0e2\x19.braid.integrity.v1.TrustR\x05trust\x12\x1e\n" +
+	"\n" +
+	"difference\x18\x05 \x01(\tR\n" +
+	"difference\x12\x1c\n" +
+	"\tunanimous\x18\x06 \x01(\bR\tunanimous\"#\n" +
+	"\vTurnRequest\x12\x14\n" +
+	"\x05store\x18\x01 \x01(\x04R\x05store\"&\n" +
+	"\fTurnResponse\x12\x16\n" +
+	"\x06holder\x18\x01 \x01(\x04R\x06holder\"@\n" +
+	"\fLedgerHeader\x12\x16\n" +
+	"\x06starts\x18\x01 \x01(\x04R\x06starts\x12\x18\n" +
+	"\acreated\x18\x02 \x01(\x03R\acreated\"\x97\x01\n" +
+	"\vLedgerRange\x12\x1b\n" +
+	"\tstart_key\x18\x01 \x01(\fR\bstartKey\x12/\n" +
+	"\x05trust\x18\x02 \x01(\x0e2\x19.braid.integrity.v1.TrustR\x05trust\x12\x1a\n" +
+	"\bcompared\x18\x03 \x01(\x03R\bcompared\x12\x1e\n" +
+	"\n" +
+	"difference\x18\x04 \x01(\tR\n" +
+	"difference\"Y\n" +
+	"\rVerifyRequest\x12\x1b\n" +
+	"\tstart_key\x18\x01 \x01(\fR\bstartKey\x12\x17\n" +
+	"\aend_key\x18\x02 \x01(\fR\x06endKey\x12\x12\n" +
+	"\x04keep\x18\x03 \x01(\tR\x04keep\"m\n" +
+	"\x0eVerifyResponse\x128\n" +
+	"\x06region\x18\x01 \x01(\v2 .braid.integrity.v1.RegionResultR\x06region\x12!\n" +
+	"\fregions_left\x18\x02 \x01(\x04R\vregionsLeft\"\xe5\x02\n" +
+	"\fRegionResult\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
+	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
+	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12?\n" +
+	"\x06result\x18\x04 \x01(\x0e2'.braid.integrity.v1.RegionResult.ResultR\x06result\x12\x16\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x1a\n" +
+	"\brevision\x18\x06 \x01(\x03R\brevision\x12'\n" +
+	"\x0fleases_compared\x18\a \x01(\bR\x0eleasesCompared\x12=\n" +
+	"\breplicas\x18\b \x03(\v2!.braid.integrity.v1.ReplicaResultR\breplicas\"2\n" +
+	"\x06Result\x12\x0e\n" +
+	"\n" +
+	"INCOMPLETE\x10\x00\x12\t\n" +
+	"\x05MATCH\x10\x01\x12\r\n" +
+	"\tDIFFERENT\x10\x02\"}\n" +
+	"\rReplicaResult\x12\x14\n" +
+	"\x05store\x18\x01 \x01(\x04R\x05store\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04hash\x18\x03 \x01(\tR\x04hash\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x12\x18\n" +
+	"\aoutlier\x18\x05 \x01(\bR\aoutlier*4\n" +
+	"\x05Trust\x12\v\n" +
+	"\aUNKNOWN\x10\x00\x12\n" +
+	"\n" +
+	"\x06COPIED\x10\x01\x12\b\n" +
+	"\x04KEYS\x10\x02\x12\b\n" +
+	"\x04FULL\x10\x032^\n" +
+	"\tIntegrity\x12Q\n" +
+	"\x06Verify\x12!.braid.integrity.v1.VerifyRequest\x1a\".braid.integrity.v1.VerifyResponse0\x01B1Z/braid/cmd/internal/rescue/integrity/integritypbb\x06proto3"
 
 var (
 	file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescOnce sync.Once
@@ -267,18 +1041,38 @@ func file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescGZIP(
 	return file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDescData
 }
 
-var file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_cmd_internal_rescue_integrity_integritypb_integrity_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_cmd_internal_rescue_integrity_integritypb_integrity_proto_goTypes = []any{
-	(*DigestRequest)(nil),  // 0: braid.integrity.v1.DigestRequest
-	(*DigestResponse)(nil), // 1: braid.integrity.v1.DigestResponse
-	(*SuspectRequest)(nil), // 2: braid.integrity.v1.SuspectRequest
+	(Trust)(0),               // 0: braid.integrity.v1.Trust
+	(RegionResult_Result)(0), // 1: braid.integrity.v1.RegionResult.Result
+	(*DigestRequest)(nil),    // 2: braid.integrity.v1.DigestRequest
+	(*DigestResponse)(nil),   // 3: braid.integrity.v1.DigestResponse
+	(*SuspectRequest)(nil),   // 4: braid.integrity.v1.SuspectRequest
+	(*Outcome)(nil),          // 5: braid.integrity.v1.Outcome
+	(*TurnRequest)(nil),      // 6: braid.integrity.v1.TurnRequest
+	(*TurnResponse)(nil),     // 7: braid.integrity.v1.TurnResponse
+	(*LedgerHeader)(nil),     // 8: braid.integrity.v1.LedgerHeader
+	(*LedgerRange)(nil),      // 9: braid.integrity.v1.LedgerRange
+	(*VerifyRequest)(nil),    // 10: braid.integrity.v1.VerifyRequest
+	(*VerifyResponse)(nil),   // 11: braid.integrity.v1.VerifyResponse
+	(*RegionResult)(nil),     // 12: braid.integrity.v1.RegionResult
+	(*ReplicaResult)(nil),    // 13: braid.integrity.v1.ReplicaResult
 }
 var file_cmd_internal_rescue_integrity_integritypb_integrity_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	0,  // 0: braid.integrity.v1.DigestResponse.trust:type_name -> braid.integrity.v1.Trust
+	0,  // 1: braid.integrity.v1.Outcome.trust:type_name -> braid.integrity.v1.Trust
+	0,  // 2: braid.integrity.v1.LedgerRange.trust:type_name -> braid.integrity.v1.Trust
+	12, // 3: braid.integrity.v1.VerifyResponse.region:type_name -> braid.integrity.v1.RegionResult
+	1,  // 4: braid.integrity.v1.RegionResult.result:type_name -> braid.integrity.v1.RegionResult.Result
+	13, // 5: braid.integrity.v1.RegionResult.replicas:type_name -> braid.integrity.v1.ReplicaResult
+	10, // 6: braid.integrity.v1.Integrity.Verify:input_type -> braid.integrity.v1.VerifyRequest
+	11, // 7: braid.integrity.v1.Integrity.Verify:output_type -> braid.integrity.v1.VerifyResponse
+	7,  // [7:8] is the sub-list for method output_type
+	6,  // [6:7] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_rescue_integrity_integritypb_integrity_proto_init() }
@@ -292,13 +1086,14 @@ func file_cmd_internal_rescue_integrity_integritypb_integrity_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDesc), len(file_cmd_internal_rescue_integrity_integritypb_integrity_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   3,
+			NumEnums:      2,
+			NumMessages:   12,
 			NumExtensions: 0,
-			NumServices:   0,
+			NumServices:   1,
 		},
 		GoTypes:           file_cmd_internal_rescue_integrity_integritypb_integrity_proto_goTypes,
 		DependencyIndexes: file_cmd_internal_rescue_integrity_integritypb_integrity_proto_depIdxs,
+		EnumInfos:         file_cmd_internal_rescue_integrity_integritypb_integrity_proto_enumTypes,
 		MessageInfos:      file_cmd_internal_rescue_integrity_integritypb_integrity_proto_msgTypes,
 	}.Build()
 	File_cmd_internal_rescue_integrity_integritypb_integrity_proto = out.File
