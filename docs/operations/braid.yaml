@@ -53,6 +53,8 @@ initial-cluster-token: my-cluster
 #hold-cluster-version: false
 # May lose writes; see lost-quorum.md.
 #force-new-cluster: false
+# For a member that has moved; see grow.md.
+#admit-member:
 
 # Raft's timing, in milliseconds.
 #heartbeat-interval: 100
@@ -93,7 +95,7 @@ auto-compaction-retention: 1h
 #socket-reuse-address: false
 # The JSON API under /v3/.
 #enable-grpc-gateway: true
-#cors: "*"
+#cors:
 #host-whitelist: "*"
 
 # TLS for clients. security.md shows how to make these files; each member has its own certificate.
@@ -147,6 +149,7 @@ peer-cert-allowed-cn: braid-member
 # Metrics, profiles and traces. The sampling rate is per million requests.
 #metrics: basic
 #metrics-omit-tenants: false
+#metrics-show-tenants: false
 #enable-pprof: false
 #enable-distributed-tracing: false
 #distributed-tracing-address: localhost:4317

@@ -87,6 +87,8 @@ type Config struct {
 	HoldClusterVersion bool
 	// ForceNewCluster removes all other members at start (U1).
 	ForceNewCluster bool
+	// AdmitMembers each admit one start of a member that no other member can dial. That member logs the value.
+	AdmitMembers []string
 
 	// Regions.
 	RegionReplicas int      // voters per region: 3, 5 or 7
@@ -134,11 +136,13 @@ type Config struct {
 	// Serving.
 	EnablePprof        bool
 	Metrics            string // "basic" or "extensive"
-	MetricsOmitTenants bool   // no label names a key prefix
+	MetricsOmitTenants bool   // no label names a key prefix, even for root
+	MetricsShowTenants bool   // labels name key prefixes for every caller
 	DisableJSON        bool   // no JSON mapping below /v3/
-	// HostWhitelist and CORS restrict plain HTTP; a list that holds "*" restricts nothing.
+	// HostWhitelist restricts plain HTTP, unless it is empty or holds "*".
 	HostWhitelist []string
-	CORS          []string
+	// CORS are the origins of the web pages that may call the JSON API; "*" stands for all.
+	CORS []string
 	// WarnUnaryRequest is how long a unary request may take before it is logged.
 	WarnUnaryRequest time.Duration
 	// CorruptCheckTime and CompactHashCheckTime space the comparisons of replicas.

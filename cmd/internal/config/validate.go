@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -30,6 +31,8 @@ func (c *Config) Validate() error { return errors.Join(c.ValidateRestart(), c.Va
 // ValidateCluster is the part of Validate that checks the initial cluster, which counts only at a first start (N4).
 func (c *Config) ValidateCluster() error { return errors.Join(c.checkCluster()...) }
 
+var admitMemberValue = regexp.MustCompile(`^[0-9a-f]{1,16}/[0-9a-f]{16}$`)
+
 // ValidateRestart is Validate without ValidateCluster.
 func (c *Config) ValidateRestart() error {
 	var errs []error
@@ -40,6 +43,14 @@ func (c *Config) ValidateRestart() error {
 	}
 	if r := c.TracingSamplingRate; c.EnableTracing && (r < 0 || r > SamplingRateMax) {
 		add(fmt.Errorf("--distributed-tracing-sampling-rate[%d] must be between 0 and %d", r, SamplingRateMax))
+	}
+	for _, value := range c.AdmitMembers {
+		if !admitMemberValue.MatchString(value) {
+			add(fmt.Errorf("--admit-member %q must be MEMBER/RUN, exactly as the waiting member has logged it", value))
+		}
+	}
+	if c.MetricsOmitTenants && c.MetricsShowTenants {
+		add(errors.New("--metrics-omit-tenants and --metrics-show-tenants contradict each other"))
 	}
 	if c.Name == "" {
 		add(errors.New("--name must not be empty"))

@@ -69,7 +69,7 @@ func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) 
 	n.peering = peering.NewAgent(peering.Config{
 		Dir: n.dataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
 		PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), ListenURLs: peering.ListenURLs(n.cfg.ListenPeerURLs, n.log),
-		Dial: s.Dial, Stop: n.fail, Logger: n.log,
+		Admit: n.cfg.AdmitMembers, Dial: s.Dial, Stop: n.fail, Logger: n.log,
 	})
 	n.lastIndex = n.identity.History.Index
 	n.onClose(func(context.Context) error {

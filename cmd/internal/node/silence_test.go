@@ -53,7 +53,7 @@ func TestRoutineWorkRaisesNoAlarm(t *testing.T) {
 		if page := n.probePage("/health"); strings.Contains(page.Body.String(), "no commit") {
 			t.Errorf("/health of %s: %s", n.cfg.Name, page.Body)
 		}
-		for _, message := range []string{"stored key count", "does not match", "admitting a member", "inodes", "data was deleted", "at its quota"} {
+		for _, message := range []string{"stored key count", "does not match", "--admit-member", "inodes", "data was deleted", "at its quota"} {
 			if n.countLogs(message) > 0 {
 				t.Errorf("%s logged %q", n.cfg.Name, message)
 			}

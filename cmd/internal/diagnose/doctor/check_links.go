@@ -94,7 +94,7 @@ func partition(m *doctorpb.Member, dialers, targets []string) *Finding {
 		advice := "If the node does not listen at its listed peer URL, correct that URL."
 		if moved(m) {
 			f.Evidence = append(f.Evidence, "it advertises "+Printable(strings.Join(m.Report.AdvertisedPeerUrls, ",")))
-			advice += " That needs a quorum; without one, members that have moved are admitted after 30 s."
+			advice += " That needs a quorum; without one, restart the member with the --admit-member that its log gives."
 		}
 		f.Next = append(f.Next, Step{advice, fmt.Sprintf("etcdctl member update %x --peer-urls PEER_URL", m.Id)})
 	}

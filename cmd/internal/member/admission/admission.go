@@ -3,7 +3,7 @@
 // (N9, N10), and when the cluster version rises (V1, V2).
 //
 // Its functions are pure. They take the store's identity and return the next one, which the caller must make
-// durable before acting on it. Package peering does that, carries the messages, and ticks Waiting.
+// durable before acting on it. Package peering does that, and carries the messages.
 package admission
 
 import (

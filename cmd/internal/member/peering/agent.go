@@ -11,7 +11,10 @@ package peering
 import (
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -46,8 +49,6 @@ type Placement interface {
 	Directory() *order.Directory
 	// DirectoryChanged is called when Table has changed. It must not block.
 	DirectoryChanged()
-	// KnownLeader is zero while this node hears of no leader.
-	KnownLeader() raftid.StoreID
 	// Sync waits until Directory includes everything that was committed before the call.
 	Sync(ctx context.Context) error
 	Propose(ctx context.Context, e order.Event) (order.EventResult, error)
@@ -66,6 +67,8 @@ type Config struct {
 	Dial     transport.Config
 	// ListenURLs is the result of the function of that name.
 	ListenURLs []string
+	// Admit is --admit-member.
+	Admit []string
 	// Stop receives the reason why the node must stop.
 	Stop   func(error)
 	Logger *zap.Logger
@@ -80,8 +83,7 @@ type Agent struct {
 	placement Placement
 	wake      chan struct{}
 	calls     sync.WaitGroup // of serveStatus
-	reached   atomic.Bool    // a member has dialed this run at its URL, or has recorded it (N8)
-	waiting   waitingRuns
+	reached   atomic.Bool    // a member has dialed this run at its URL, or the operator has admitted it (N8)
 	rivals    rivals
 
 	view atomic.Pointer[view]
@@ -114,7 +116,21 @@ func NewAgent(cfg Config) *Agent {
 		rivals: rivals{contacts: map[rivalKey]rivalContact{}, unwritten: func() bool { return admission.IsFounding(&cfg.Identity) }},
 	}
 	a.view.Store(&view{id: cfg.Identity, table: a.tableOf(&cfg.Identity), changed: make(chan struct{})})
+	a.applyConsent()
 	return a
+}
+
+// applyConsent lets this run count as reached if the operator has admitted it.
+func (a *Agent) applyConsent() {
+	own := func(value string) bool { return strings.HasPrefix(value, a.self.String()+"/") }
+	switch {
+	case admission.Consented(&a.cfg.Identity, a.cfg.Admit):
+		a.reached.Store(true)
+		a.log.Warn("--admit-member admits this start even if no member can dial it; correct the member's peer URL before the next",
+			zap.String("command", fmt.Sprintf("etcdctl member update %s --peer-urls=%s", a.self, strings.Join(a.cfg.PeerURLs, ","))))
+	case slices.ContainsFunc(a.cfg.Admit, own):
+		a.log.Warn("ignoring --admit-member, which was for an earlier start of this member; remove it")
+	}
 }
 
 func (a *Agent) tableOf(id *datadir.Identity) *pdpb.Cluster {
@@ -337,7 +353,6 @@ func (a *Agent) Run(ctx context.Context) {
 	defer wg.Wait()
 	wg.Go(func() { a.upgrade(ctx) })
 	wg.Go(func() { a.logFormerRivals(ctx) })
-	wg.Go(func() { a.admitWaiting(ctx) })
 	tick := time.NewTicker(idleInterval)
 	defer tick.Stop()
 	var removed <-chan time.Time

@@ -234,18 +234,14 @@ func (a *Agent) propose(ctx context.Context, cmd *pdpb.Command) (pdpb.Refusal, e
 }
 
 func (a *Agent) meet(s *admissionpb.Status, dialed bool) error {
-	contact := admission.Contact{Dialed: dialed, NoTLS: a.cfg.Dial.Credentials == nil, Excepted: a.waiting.admitted(s)}
+	contact := admission.Contact{Dialed: dialed, NoTLS: a.cfg.Dial.Credentials == nil}
 	var refused error
 	err := a.update(func(id datadir.Identity) datadir.Identity {
 		id, refused = admission.Meet(id, s, contact, admission.Mutants{})
 		return id
 	})
-	a.waiting.heard(s, refused)
 	if err != nil || refused != nil {
 		return errors.Join(err, refused)
-	}
-	if admission.Recorded(&a.view.Load().id, s) {
-		a.reached.Store(true)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

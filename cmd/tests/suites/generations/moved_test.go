@@ -3,6 +3,7 @@ package generations
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -11,15 +12,15 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
-const admitting = `admitting a member that no member has reached.*member update`
+// longOutage exceeds the 30 s without a leader after which release 0.8 admitted a run that nobody had reached.
+const longOutage = 36 * time.Second
 
-// exceptionDue exceeds the 30 s without a leader after which unreached runs are admitted.
-const exceptionDue = 40 * time.Second
-
-// TestMovedMembers covers the exception of N8. Most of its time is spent waiting for that.
+// TestMovedMembers starts members and copies where no other member can dial them.
 func TestMovedMembers(t *testing.T) {
 	t.Parallel()
-	twoMoved := []step{point(2, nowhere), point(3, nowhere), launch(1, 2, 3), serve(latest, 1, 2, 3), say(admitting, 1), advisesNewURLs(2, 3)}
+	twoMoved := []step{
+		point(2, nowhere), point(3, nowhere), launch(1, 2, 3), wait(unreached, 2, 3), admit(2, 3), serve(latest, 1, 2, 3), advisesNewURLs(2, 3),
+	}
 	corrected := []step{listListener(2), listListener(3), stop(2), start(2), stop(3), start(3), serve(latest, 1, 2, 3), advisesNewURLs()}
 	for _, r := range []struct {
 		name  string
@@ -30,7 +31,16 @@ func TestMovedMembers(t *testing.T) {
 		{"two of three", true, nil, twoMoved},
 		{"two of three in a single group", false, []string{"--single-group"}, slices.Concat(twoMoved, corrected)},
 		{"two of three while the third runs", false, nil, []step{
-			start(1, 2, 3), serve(latest, 1), stop(2, 3), point(2, nowhere), point(3, nowhere), launch(2, 3), serve(latest, 1, 2, 3),
+			start(1, 2, 3), serve(latest, 1), stop(2, 3), point(2, nowhere), point(3, nowhere), launch(2, 3), admit(2), serve(latest, 1, 2),
+			wait(unreached, 3), listListener(3), serve(latest, 1, 2, 3),
+		}},
+		{"a copy on one side of a partition", true, nil, []step{
+			start(1, 2, 3), serve(latest, 3), (*scene).awaitRunsRecorded, pause(3), clone(3, current), launch(4), contacted(4), pause(1),
+			refusedFor(longOutage, 4), resume(1), resume(3), serve(latest, 1, 2, 3), wait(unreached, 4),
+		}},
+		{"the flag stays, and the disk is copied", true, nil, []step{
+			point(3, nowhere), start(1, 2), launch(3), admit(3), serve(latest, 3), stop(3), clone(3, current), inheritConsent(3, 4),
+			launch(3, 4), wait(unreached, 3, 4), say("ignoring --admit-member", 3, 4),
 		}},
 		{"one wrong URL", false, nil, []step{
 			start(1, 2, 3), updateURL(3, 4), stop(1), start(1), stop(2), start(2), advisesNewURLs(3),
@@ -38,12 +48,12 @@ func TestMovedMembers(t *testing.T) {
 		{"copy across failovers and a pause of its original", false, nil, []step{
 			start(1, 2, 3), serve(latest, 3), (*scene).awaitRunsRecorded, pause(3), clone(3, current), launch(4), contacted(4), resume(3),
 			kill(1), serve(latest, 2, 3), start(1), kill(2), serve(latest, 1, 3), start(2), // each member fails once, whichever leads PD
-			pause(3), serve(latest, 1, 2), refusedFor(exceptionDue, 4), resume(3),
+			pause(3), serve(latest, 1, 2), wait(unreached, 4), resume(3),
 			serve(latest, 1, 2, 3), wait(unreached, 4), stop(4, 3), start(3), serve(latest, 3),
 		}},
 		{"a moved member and its copy", false, nil, []step{
-			clone(3, current), point(3, nowhere), launch(3, 4), launch(1), contacted(3), contacted(4), refusedFor(exceptionDue, 3, 4),
-			stop(4), serve(latest, 1, 3),
+			clone(3, current), point(3, nowhere), launch(3, 4), launch(1), wait(unreached, 3, 4),
+			admit(3), serve(latest, 1, 3), inheritConsent(3, 4), stop(4), launch(4), wait(unreached, 4),
 		}},
 	} {
 		if r.short || *all {
@@ -56,6 +66,28 @@ func TestMovedMembers(t *testing.T) {
 }
 
 func kill(node int) step { return func(s *scene) { s.KillNodes(s.machines[node].Node) } }
+
+var consent = regexp.MustCompile(`--admit-member=[0-9a-f/]+`)
+
+// admit restarts waiting nodes with the flag that each has logged.
+func admit(nodes ...int) step {
+	return func(s *scene) {
+		say(consent.String(), nodes...)(s)
+		each(nodes, func(s *scene, m *machine) {
+			m.Args = append(m.Args, consent.FindString(s.wholeLog(m)[m.logStart:]))
+		})(s)
+		stop(nodes...)(s)
+		launch(nodes...)(s)
+	}
+}
+
+// inheritConsent gives a node another's --admit-member.
+func inheritConsent(from, to int) step {
+	return func(s *scene) {
+		args := s.machines[from].Args
+		s.machines[to].Args = append(s.machines[to].Args, args[len(args)-1])
+	}
+}
 
 // refusedFor checks throughout a period that nodes wait.
 func refusedFor(period time.Duration, nodes ...int) step {

@@ -96,7 +96,7 @@ type Status struct {
 	Table []byte `protobuf:"bytes,11,opt,name=table,proto3" json:"table,omitempty"`
 	// The sender's --initial-advertise-peer-urls.
 	PeerUrls []string `protobuf:"bytes,12,rep,name=peer_urls,json=peerUrls,proto3" json:"peer_urls,omitempty"`
-	// Set until a member has reached this run at its peer URL, or has recorded it (N8).
+	// Set until a member has reached this run at its peer URL, unless the operator has admitted it (N8).
 	Unreached bool `protobuf:"varint,13,opt,name=unreached,proto3" json:"unreached,omitempty"`
 	// The sender's datadir.Lineage (N9).
 	Ancestors  []string `protobuf:"bytes,14,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
