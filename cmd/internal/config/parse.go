@@ -87,7 +87,10 @@ func Parse(args, environ []string) (*Parsed, error) {
 	if err := p.checkRetypedDir(c); err != nil {
 		return nil, err
 	}
-	p.warnOfEtcdDefaultDir(c)
+	err = p.checkEtcdDefaultDir(c)
+	if err != nil {
+		return nil, err
+	}
 	if policy, err := c.AutoCompaction(); err == nil && policy.Warning != "" { // Validate reports the error
 		p.warn(policy.Warning)
 	}
@@ -121,15 +124,24 @@ func FileHint(arg string) string {
 	return ""
 }
 
-// warnOfEtcdDefaultDir explains the empty store when Braid replaces an etcd that ran without --data-dir.
-func (p *Parsed) warnOfEtcdDefaultDir(c *Config) {
-	if p.given["data-dir"] != "" {
-		return
-	}
+// checkEtcdDefaultDir refuses to begin an empty store, which anyone could write, in place of an etcd that ran without
+// --data-dir. Importing unasked would be wrong where that directory is another program's.
+func (p *Parsed) checkEtcdDefaultDir(c *Config) error {
 	dir := c.Name + ".etcd"
-	if _, err := os.Stat(dir); err == nil {
-		p.warn("ignoring etcd's default data directory; to use its data, start with --data-dir="+dir, zap.String("data-dir", c.DataDir))
+	switch {
+	case p.given["data-dir"] != "", isAbsentOrEmpty(dir):
+		return nil
+	case isAbsentOrEmpty(c.DataDir):
+		return fmt.Errorf("found etcd's default data directory %s: start with --data-dir=%[1]s to use its data, or with --data-dir=%s to begin an empty store", dir, c.DataDir)
 	}
+	p.warn("ignoring etcd's default data directory; to use its data, start with --data-dir="+dir, zap.String("data-dir", c.DataDir))
+	return nil
+}
+
+// isAbsentOrEmpty is false for a directory that cannot be read.
+func isAbsentOrEmpty(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	return errors.Is(err, os.ErrNotExist) || err == nil && len(entries) == 0
 }
 
 // commandLine has the values of the flags, and the order in which the flags first appeared.
