@@ -99,6 +99,8 @@ type Config struct {
 	Guard   Guard
 	Limiter Limiter
 
+	// KeyedMetrics are shown beside those of Registry. Optional.
+	KeyedMetrics KeyedMetrics
 	// Registry receives the metrics and is what /metrics shows. Nil: a new one.
 	Registry *prometheus.Registry
 	// Storage is registered with the gateway's own metrics. Nil: they stay zero.
@@ -170,12 +172,12 @@ type Config struct {
 	// ClientCertAuth says that certificates of clients name users, which requests by JSON cannot pass on.
 	ClientCertAuth bool
 	Pprof          bool // /debug/pprof/
-	// Cmdline is the command line that /debug/vars and /debug/pprof/cmdline show to everybody. It must have no secrets.
+	// Cmdline is the command line that /debug/vars and /debug/pprof/cmdline show to root. It must have no password.
 	// The default is the program's name alone.
 	Cmdline []string
 	// HostWhitelist are the Host names that plain HTTP accepts; empty, or holding "*": any.
 	HostWhitelist []string
-	// CORS are the accepted origins; empty, or holding "*": any.
+	// CORS are the origins of other web pages that may call the JSON API; "*" stands for all.
 	CORS []string
 }
 
@@ -243,7 +245,7 @@ type Server struct {
 	rater   Rater // Config.Limiter, if it is one
 	denied  denied.Cache
 	metrics *metrics
-	pages   http.Handler // metrics and health
+	pages   http.Handler // metrics and health, for anyone
 
 	requests atomic.Int64 // for Served
 

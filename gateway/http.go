@@ -20,6 +20,7 @@ import (
 	"time"
 
 	gw "github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	pbgw "go.etcd.io/etcd/api/v3/etcdserverpb/gw"
 	"go.etcd.io/etcd/api/v3/version"
@@ -37,9 +38,16 @@ import (
 func (s *Server) buildHTTP() error {
 	mux := http.NewServeMux()
 	s.routes = mux
-	s.pages = s.buildPages()
+	s.pages = s.buildPages(s.cfg.KeyedMetrics.ForAnyone)
+	rootPages := s.buildPages(s.cfg.KeyedMetrics.ForRoot)
 	for _, path := range probePaths {
-		mux.Handle(path, s.pages)
+		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
+			if path == "/metrics" && s.isRoot(r) {
+				rootPages.ServeHTTP(w, r)
+			} else {
+				s.pages.ServeHTTP(w, r)
+			}
+		})
 	}
 	mux.HandleFunc("/version", s.serveVersion)
 	mux.HandleFunc("/debug/vars", s.serveVars)
@@ -69,12 +77,19 @@ func (s *Server) buildHTTP() error {
 	return nil
 }
 
-func (s *Server) buildPages() http.Handler {
+// KeyedMetrics are two forms of the metrics whose labels can hold parts of keys.
+type KeyedMetrics struct{ ForRoot, ForAnyone prometheus.Gatherer }
+
+func (s *Server) buildPages(keyed prometheus.Gatherer) http.Handler {
+	all := prometheus.Gatherer(s.cfg.Registry)
+	if keyed != nil {
+		all = prometheus.Gatherers{all, keyed}
+	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("/health", s.serveHealth)
 	s.handleChecks(mux, "livez", s.livez())
 	s.handleChecks(mux, "readyz", s.readyz())
-	metrics := promhttp.InstrumentMetricHandler(s.cfg.Registry, promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{}))
+	metrics := promhttp.InstrumentMetricHandler(s.cfg.Registry, promhttp.HandlerFor(all, promhttp.HandlerOpts{}))
 	mux.Handle("/metrics", metrics)
 	starting := startingPages(metrics)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -112,7 +127,7 @@ func (s *Server) serveVars(w http.ResponseWriter, r *http.Request) {
 	if !onlyGet(w, r) {
 		return
 	}
-	c := s.cfg.Cluster
+	c, cmdline := s.cfg.Cluster, s.cmdline(r)
 	raft, err := json.Marshal(map[string]any{
 		"id": strconv.FormatUint(c.MemberID(), 16), "lead": strconv.FormatUint(c.Leader(), 16),
 		"term": c.RaftTerm(), "commit": c.RaftIndex(), "applied": c.RaftAppliedIndex(),
@@ -125,26 +140,26 @@ func (s *Server) serveVars(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "{\n%q: %s", "raft.status", raft)
 	expvar.Do(func(kv expvar.KeyValue) {
 		if kv.Key == "cmdline" {
-			kv.Value = expvar.Func(func() any { return s.cmdline() })
+			kv.Value = expvar.Func(func() any { return cmdline })
 		}
 		fmt.Fprintf(w, ",\n%q: %s", kv.Key, kv.Value)
 	})
 	fmt.Fprint(w, "\n}\n")
 }
 
-// cmdline replaces os.Args, which may hold a password.
-func (s *Server) cmdline() []string {
-	if s.cfg.Cmdline == nil {
+// cmdline replaces os.Args, which may hold a password. Only root sees the flags, since they hold tokens and keys.
+func (s *Server) cmdline(r *http.Request) []string {
+	if s.cfg.Cmdline == nil || !s.isRoot(r) {
 		return os.Args[:1]
 	}
 	return s.cfg.Cmdline
 }
 
 // serveCmdline has the format of pprof.Cmdline.
-func (s *Server) serveCmdline(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) serveCmdline(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	fmt.Fprint(w, strings.Join(s.cmdline(), "\x00"))
+	fmt.Fprint(w, strings.Join(s.cmdline(r), "\x00"))
 }
 
 // handleJSON installs etcd's JSON mapping. Its requests go to the gRPC server through a pipe, so
@@ -161,7 +176,7 @@ func (s *Server) handleJSON(mux *http.ServeMux) error {
 		return fmt.Errorf("gateway: %w", err)
 	}
 	s.json = conn
-	routes := gw.NewServeMux(gw.WithMetadata(jsonMetadata), gw.WithMarshalerOption(gw.MIMEWildcard, &gw.HTTPBodyMarshaler{
+	routes := gw.NewServeMux(gw.WithMetadata(jsonMetadata), gw.WithStreamErrorHandler(streamStatus), gw.WithMarshalerOption(gw.MIMEWildcard, &gw.HTTPBodyMarshaler{
 		Marshaler: boundedMarshaler{&gw.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
@@ -193,7 +208,7 @@ func (s *Server) dialPipe(ctx context.Context, _ string) (net.Conn, error) {
 
 // access is what every HTTP request passes first: gRPC that came over a connection whose client
 // also speaks plain HTTP, the old prefix of the JSON paths, the host names that plain HTTP accepts,
-// certificates that cannot be heeded, and the headers that let browsers in.
+// certificates that cannot be heeded, and the origins of web pages.
 func (s *Server) access(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
@@ -211,10 +226,8 @@ func (s *Server) access(next http.Handler) http.Handler {
 			http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected", http.StatusBadRequest)
 			return
 		}
-		if origin := r.Header.Get("Origin"); anyOf(s.cfg.CORS, "*") {
-			allowOrigin(w, "*")
-		} else if anyOf(s.cfg.CORS, origin) {
-			allowOrigin(w, origin)
+		if !origins(s.cfg.CORS).admit(w, r) {
+			return
 		}
 		if r.Method == http.MethodOptions {
 			w.WriteHeader(http.StatusOK)
@@ -249,12 +262,6 @@ func (s *Server) authEnabled(ctx context.Context) (enabled bool) {
 		return nil
 	})
 	return enabled
-}
-
-func allowOrigin(w http.ResponseWriter, origin string) {
-	w.Header().Add("Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE")
-	w.Header().Add("Access-Control-Allow-Origin", origin)
-	w.Header().Add("Access-Control-Allow-Headers", "accept, content-type, authorization")
 }
 
 func hostOf(hostport string) string {

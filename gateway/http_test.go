@@ -169,8 +169,8 @@ func TestJSON(t *testing.T) {
 		if code != c.code || !same(body, c.want) {
 			t.Errorf("%s %s: %d %s, want %d %s", c.path, c.ask, code, body, c.code, c.want)
 		}
-		if head.Get("Access-Control-Allow-Origin") != "*" {
-			t.Errorf("%s: no CORS header", c.path)
+		if head.Get("Access-Control-Allow-Origin") != "" {
+			t.Errorf("%s: other origins may read the response", c.path)
 		}
 	}
 	if code, _, _ := fetch(t, "GET", url+"/v3/kv/put", ""); code != 501 {

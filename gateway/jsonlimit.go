@@ -46,8 +46,9 @@ func (s *Server) boundJSON(routes *gw.ServeMux) http.Handler {
 		tr.written = make(chan struct{}, 1)
 		// boundedMarshaler limits each message of a request stream.
 		if r.URL.Path == "/v3/watch" || r.URL.Path == "/v3/lease/keepalive" {
-			ctx, cancel := context.WithCancel(r.Context())
-			defer cancel()
+			ctx, cancel := context.WithCancelCause(r.Context())
+			defer cancel(nil)
+			defer drainRefused(ctx, w, r.Body)
 			r = r.WithContext(ctx)
 			r.Body = &jsonStream{ReadCloser: r.Body, s: s, traffic: tr, ctx: ctx, cancel: cancel}
 		} else {
@@ -103,9 +104,34 @@ type jsonStream struct {
 	s       *Server
 	traffic *traffic
 	ctx     context.Context
-	cancel  context.CancelFunc // ends the call; a failed read alone would leave it open, ignoring further requests
-	read    int                // bytes of the current message
+	cancel  context.CancelCauseFunc // ends the call; a failed read alone would leave it open, ignoring further requests
+	read    int                     // bytes of the current message
 	upload  *upload
+	begun   bool // a message was decoded
+}
+
+// streamRefusal is the cause with which a jsonStream ends its call. It holds a gRPC error.
+type streamRefusal struct{ error }
+
+// streamStatus is the gw.StreamErrorHandlerFunc. It tells the client why its stream was ended.
+func streamStatus(ctx context.Context, err error) *status.Status {
+	if refusal, ok := errors.AsType[streamRefusal](context.Cause(ctx)); ok {
+		err = refusal.error
+	}
+	return status.Convert(err)
+}
+
+// drainRefused discards the rest of a refused stream's request. Closing the connection with unread input could destroy
+// the response.
+func drainRefused(ctx context.Context, w http.ResponseWriter, body io.Reader) {
+	if _, refused := errors.AsType[streamRefusal](context.Cause(ctx)); !refused {
+		return
+	}
+	control := http.NewResponseController(w)
+	err := errors.Join(control.SetReadDeadline(time.Now().Add(drainTime)), control.Flush())
+	if err == nil {
+		_, _ = io.Copy(io.Discard, body) // the stream ends either way
+	}
 }
 
 func (j *jsonStream) Read(p []byte) (n int, err error) {
@@ -113,7 +139,7 @@ func (j *jsonStream) Read(p []byte) (n int, err error) {
 		limit := j.s.jsonBytesMax()
 		j.upload, err = j.s.beginUpload(j.ctx, j.traffic, limit, jsonCopies*limit)
 		if err != nil {
-			j.cancel()
+			j.cancel(streamRefusal{errStreamBusy})
 			return 0, err
 		}
 	}
@@ -122,10 +148,20 @@ func (j *jsonStream) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-func (j *jsonStream) endMessage(whole bool) {
-	j.upload.arrived(whole)
+// endMessage takes the result of decoding a message. Text that is not JSON is refused only in place of the first, since
+// etcd keeps the watches of a client that sends some after its request.
+func (j *jsonStream) endMessage(err error) {
+	j.upload.arrived(err == nil)
 	j.upload.release()
 	j.read, j.upload = 0, nil
+	switch {
+	case status.Code(err) == codes.ResourceExhausted:
+		j.cancel(streamRefusal{err})
+	case err == nil:
+		j.begun = true
+	case !j.begun && !errors.Is(err, io.EOF):
+		j.cancel(streamRefusal{status.Error(codes.InvalidArgument, err.Error())})
+	}
 }
 
 // refuseJSON responds to a request whose body has not been read.
@@ -184,11 +220,11 @@ func (m boundedMarshaler) NewDecoder(r io.Reader) gw.Decoder {
 	return gw.DecoderFunc(func(v any) error {
 		in.N = m.limit + 1
 		err := decoder.Decode(v)
-		if stream, ok := r.(*jsonStream); ok {
-			stream.endMessage(err == nil)
-		}
 		if err != nil && in.N == 0 {
-			return jsonTooLarge(m.limit)
+			err = jsonTooLarge(m.limit)
+		}
+		if stream, ok := r.(*jsonStream); ok {
+			stream.endMessage(err)
 		}
 		return err
 	})

@@ -67,7 +67,7 @@ func (s *Server) serveStatusPage(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	if err := s.checkHTTPRoot(r); err != nil {
+	if err := s.checkHTTPRoot(r, true); err != nil {
 		refuseStatusPage(w, err)
 		return
 	}
@@ -87,17 +87,27 @@ func refuseStatusPage(w http.ResponseWriter, err error) {
 	http.Error(w, "the status page requires the root role: "+message, http.StatusUnauthorized)
 }
 
-// checkHTTPRoot accepts a password, a token or a client certificate.
-func (s *Server) checkHTTPRoot(r *http.Request) error {
+// isRoot decides whether a page that anyone may read also shows parts of keys. It uses only local state. While
+// authentication is off, every client of the port can read all keys anyway.
+func (s *Server) isRoot(r *http.Request) bool {
+	if g, ok := s.cfg.Guard.(ServingChecker); !s.gate.open.Load() || ok && g.CheckServing() != nil {
+		return false // the users may not be known yet
+	}
+	return s.checkHTTPRoot(r, false) == nil
+}
+
+// checkHTTPRoot accepts a password, a token or a client certificate. Passwords are always audited, and the rest if
+// the page is only for root.
+func (s *Server) checkHTTPRoot(r *http.Request, required bool) error {
 	addr, _ := netip.ParseAddrPort(r.RemoteAddr) // only logged; a Unix socket has none
 	client := &peer.Peer{Addr: net.TCPAddrFromAddrPort(addr)}
 	if r.TLS != nil {
 		client.AuthInfo = credentials.TLSInfo{State: *r.TLS}
 	}
-	ctx := peer.NewContext(r.Context(), client)
+	ctx, page := peer.NewContext(r.Context(), client), r.Pattern
 	if user, password, ok := r.BasicAuth(); ok && s.cfg.Auth != nil {
 		err := s.cfg.Auth.CheckRootPassword(ctx, user, password)
-		s.audit(ctx, user, "/status/", nil, nil, err)
+		s.audit(ctx, user, page, nil, nil, err)
 		return err
 	}
 	md := metadata.MD{}
@@ -106,6 +116,8 @@ func (s *Server) checkHTTPRoot(r *http.Request) error {
 	}
 	ctx = metadata.NewIncomingContext(ctx, md)
 	err := s.check(ctx, asks.admin)
-	s.audit(ctx, "", "/status/", nil, nil, err)
+	if required {
+		s.audit(ctx, "", page, nil, nil, err)
+	}
 	return err
 }

@@ -5,8 +5,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"net/url"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -19,7 +17,7 @@ import (
 func (s *Server) webSockets(api http.Handler) http.Handler {
 	upgrader := websocket.Upgrader{
 		Subprotocols: []string{"Bearer"},
-		CheckOrigin:  func(r *http.Request) bool { return anyOf(s.cfg.CORS, "*") || s.trustedOrigin(r) },
+		CheckOrigin:  func(*http.Request) bool { return true }, // origins.admit has done that
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !websocket.IsWebSocketUpgrade(r) {
@@ -42,13 +40,6 @@ func (s *Server) webSockets(api http.Handler) http.Handler {
 	})
 }
 
-// trustedOrigin reports whether a request comes from a program, this server's own pages or an origin listed by name.
-func (s *Server) trustedOrigin(r *http.Request) bool {
-	origin := r.Header.Get("Origin")
-	u, err := url.Parse(origin)
-	return origin == "" || slices.Contains(s.cfg.CORS, origin) || err == nil && strings.EqualFold(u.Host, r.Host)
-}
-
 func (s *Server) serveWebSocket(api http.Handler, conn *websocket.Conn, r *http.Request) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -61,7 +52,7 @@ func (s *Server) serveWebSocket(api http.Handler, conn *websocket.Conn, r *http.
 	// Browsers cannot set headers here. They send cookies for any site's pages, so those need a trusted origin.
 	if protocols := websocket.Subprotocols(r); len(protocols) == 2 && protocols[0] == "Bearer" {
 		post.Header.Set("Authorization", protocols[1])
-	} else if cookie, err := r.Cookie("token"); err == nil && s.trustedOrigin(r) {
+	} else if cookie, err := r.Cookie("token"); err == nil && origins(s.cfg.CORS).trusts(r) {
 		post.Header.Set("Authorization", cookie.Value)
 	}
 
@@ -74,32 +65,44 @@ func (s *Server) serveWebSocket(api http.Handler, conn *websocket.Conn, r *http.
 		conn.Close()
 		body.Close()
 	})
+	var arriving sync.Mutex // held while a message is read
 	wg.Go(func() {
 		defer cancel()
-		conn.SetReadLimit(2 * int64(s.cfg.MaxRequestBytes+grpcOverheadBytes)) // room for base64 and field names
-		copyMessages(requests, conn, r.URL.Path == "/v3/watch" || r.URL.Path == "/v3/lease/keepalive")
+		copyMessages(requests, conn, r.URL.Path == "/v3/watch" || r.URL.Path == "/v3/lease/keepalive", &arriving)
 	})
 	responses := &messageWriter{conn: conn, header: http.Header{}}
 	api.ServeHTTP(responses, post)
-	if responses.send() == nil {
-		// The connection closes next, whether or not the client still reads.
-		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""), time.Now().Add(time.Second))
+	if responses.send() != nil {
+		return
 	}
+	// A refused message may still be arriving. Closing the connection now could destroy the response.
+	body.Close()
+	giveUp := time.AfterFunc(drainTime, cancel)
+	defer giveUp.Stop()
+	arriving.Lock()
+	defer arriving.Unlock()
+	// The connection closes next, whether or not the client still reads.
+	_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""), time.Now().Add(time.Second))
 }
 
 // copyMessages writes each message as a line until the connection ends. Unless the method takes a stream, the body
-// ends after the first message; reading continues, to answer pings and notice a disconnect.
-func copyMessages(body io.WriteCloser, conn *websocket.Conn, stream bool) {
+// ends after the first message; reading continues, to answer pings and notice a disconnect. The body's reader limits
+// the size of messages, and what it does not take is discarded.
+func copyMessages(body io.WriteCloser, conn *websocket.Conn, stream bool, arriving sync.Locker) {
 	for open := true; ; {
 		_, message, err := conn.NextReader()
 		if err != nil {
 			return
 		}
 		if open {
+			arriving.Lock()
 			_, err = io.Copy(body, io.MultiReader(message, strings.NewReader("\n")))
-			if open = stream && err == nil; !open {
+			open = stream && err == nil
+			if !open {
 				body.Close()
+				_, _ = io.Copy(io.Discard, message) // NextReader returns the same error
 			}
+			arriving.Unlock()
 		}
 	}
 }

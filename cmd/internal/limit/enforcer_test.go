@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.uber.org/zap"
@@ -286,14 +285,11 @@ func TestMetricsCanOmitNames(t *testing.T) {
 	for _, omit := range []bool{false, true} {
 		gate := &fakeGate{uses: []admission.Use{{Tenant: "/secret/b/", Refused: 7}, {Tenant: "/secret/c/", Refused: 1}}}
 		s := &Service{enforcer: enforcer{origin: time.Now(), cfg: testConfig(gate)}}
-		s.cfg.OmitNames = omit
 		fuller, other := sized("/secret/a/", 100), sized("/secret/*/", 1000)
 		fuller.Usage, other.Usage, other.Values.Rate = &limitpb.Usage{Largest: 90}, &limitpb.Usage{Largest: 500}, 10
 		s.update(&limitpb.Update{Limits: []*limitpb.Limit{fuller, other}})
 		s.stored.Store(&limitpb.ListResponse{})
-		registry := prometheus.NewRegistry()
-		registry.MustRegister(s)
-		families, err := registry.Gather()
+		families, err := s.Metrics(!omit).Gather()
 		if err != nil {
 			t.Fatal(err)
 		}

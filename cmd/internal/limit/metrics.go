@@ -70,15 +70,29 @@ func (a *series) collect(ch chan<- prometheus.Metric, label string) {
 	send(a.rate, descRateRefusals, prometheus.CounterValue, a.rateRefusals)
 }
 
-// Describe implements prometheus.Collector. There are no series without limits.
-func (s *Service) Describe(chan<- *prometheus.Desc) {}
+// Metrics returns the metrics of the limits. Without names, each metric has one series with an empty label, because
+// patterns and tenants are parts of keys.
+func (s *Service) Metrics(names bool) prometheus.Gatherer {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collector{s, names})
+	return registry
+}
 
-// Collect implements prometheus.Collector. With Config.OmitNames, each metric has one series with an empty label.
-func (s *Service) Collect(ch chan<- prometheus.Metric) {
+type collector struct {
+	s     *Service
+	names bool
+}
+
+// Describe implements prometheus.Collector. There are no series without limits.
+func (collector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c collector) Collect(ch chan<- prometheus.Metric) {
+	s := c.s
 	var all series
 	for pattern, r := range s.current().rules {
 		one := r.series(s.stored.Load() != nil)
-		if s.cfg.OmitNames {
+		if !c.names {
 			all.add(one)
 		} else {
 			one.collect(ch, pattern)
@@ -94,14 +108,14 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 			measured = append(measured, t)
 		}
 	}
-	s.collectHighest(ch, descTenantRefused, rated, (*limitpb.Tenant).GetRefusedPerSecond)
-	s.collectHighest(ch, descTenantUsed, measured, (*limitpb.Tenant).QuotaUsed)
+	c.collectHighest(ch, descTenantRefused, rated, (*limitpb.Tenant).GetRefusedPerSecond)
+	c.collectHighest(ch, descTenantUsed, measured, (*limitpb.Tenant).QuotaUsed)
 }
 
-func (s *Service) collectHighest(ch chan<- prometheus.Metric, d *prometheus.Desc, tenants []*limitpb.Tenant, value func(*limitpb.Tenant) float64) {
+func (c collector) collectHighest(ch chan<- prometheus.Metric, d *prometheus.Desc, tenants []*limitpb.Tenant, value func(*limitpb.Tenant) float64) {
 	slices.SortStableFunc(tenants, func(a, b *limitpb.Tenant) int { return cmp.Compare(value(b), value(a)) })
 	for _, t := range tenants[:min(len(tenants), tenantSeriesMax)] {
-		if s.cfg.OmitNames {
+		if !c.names {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value(t), "")
 			return
 		}

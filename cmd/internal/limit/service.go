@@ -70,10 +70,8 @@ type Config struct {
 	Permit   func(context.Context) error // checks the permit of a request
 	Scan     func(context.Context, usage.Query) (*usagepb.Report, error)
 	// TimeToLive is gateway.Leases.TimeToLive.
-	TimeToLive func(ctx context.Context, id int64, keys bool) (leasesvc.Info, mvcc.Revision, error)
-	Gate       func() Gate
-	// OmitNames keeps patterns and tenants out of the metrics, which need no credentials.
-	OmitNames      bool
+	TimeToLive     func(ctx context.Context, id int64, keys bool) (leasesvc.Info, mvcc.Revision, error)
+	Gate           func() Gate
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
 }

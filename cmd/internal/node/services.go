@@ -77,9 +77,8 @@ func (n *Node) openServices(dial transport.Config) error {
 	n.limits = limit.New(limit.Config{
 		Peers: n.peers, NameOf: n.peering.NameOf, Leader: n.oracle.Leader, Writable: n.standby.Writable, Revision: n.current,
 		Range: n.router.Range, Permit: n.router.CheckPermit, Scan: n.usage.Scan, TimeToLive: n.leases.TimeToLive, RequestTimeout: n.requestTimeout(), Logger: n.log,
-		Gate: func() limit.Gate { return backlog(n) }, OmitNames: n.cfg.MetricsOmitTenants,
+		Gate: func() limit.Gate { return backlog(n) },
 	})
-	n.registry.MustRegister(n.limits)
 	n.openDiagnostics()
 	n.superviseRepair()
 	return nil
