@@ -53,7 +53,7 @@ func TestMovedMembers(t *testing.T) {
 		}},
 		{"a moved member and its copy", false, nil, []step{
 			clone(3, current), point(3, nowhere), launch(3, 4), launch(1), wait(unreached, 3, 4),
-			admit(3), serve(latest, 1, 3), inheritConsent(3, 4), stop(4), launch(4), wait(unreached, 4),
+			admit(3), serve(latest, 1, 3), neverServe(outdated, 4),
 		}},
 	} {
 		if r.short || *all {
