@@ -41,7 +41,7 @@ ci:
     limit: 45m
   # One short run of each kind of process test. The release check runs these suites whole.
   - name: cases
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPartition$|TestRestartKeepsClients$|TestTxnAllOrNothing$' ./suites/cases
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPartition$|TestRestartKeepsClients$|TestTxnAllOrNothing$|TestRevokedWatchEnds$|TestKeysOnlyNamesTheLease$' ./suites/cases
     skips: network namespaces cannot be made
     limit: 15m
   # With empty caches, most of this step's time goes into building releases.

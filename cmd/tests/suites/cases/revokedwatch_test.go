@@ -2,6 +2,7 @@ package cases
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"google.golang.org/grpc/metadata"
 
 	tc "braid/cmd/tests/testcluster"
@@ -100,6 +102,20 @@ func TestRevokedWatchEnds(t *testing.T) {
 		r.put(t, "z")
 		if resp := tc.Value(stream.Recv())(t); resp.WatchId != 1 || len(resp.Events) != 1 {
 			t.Errorf("the permitted watch got %v", resp)
+		}
+	})
+
+	t.Run("observer", func(t *testing.T) {
+		ctx, name := bounds.Context(t), []byte("election")
+		observer := r.add(t, "observer", endpoint)
+		tc.Value(r.root.UserGrantRole(ctx, "observer", "root"))(t)
+		leader := tc.Value(v3electionpb.NewElectionClient(r.root.ActiveConnection()).Campaign(ctx, &v3electionpb.CampaignRequest{Name: name}))(t).Leader
+		stream := tc.Value(v3electionpb.NewElectionClient(observer.ActiveConnection()).Observe(ctx, &v3electionpb.LeaderRequest{Name: name}))(t)
+		tc.Value(stream.Recv())(t)
+		tc.Value(r.root.UserRevokeRole(ctx, "observer", "root"))(t)
+		r.put(t, string(leader.Key))
+		if resp, err := stream.Recv(); !errors.Is(err, io.EOF) { // as etcd ends a refused observation
+			t.Errorf("got %v, %v", resp, err)
 		}
 	})
 
