@@ -90,15 +90,12 @@ func (c *Checker) runAfterCompactions(ctx context.Context) {
 	}
 }
 
+// runFlushes begins early, because a crash that loses the record of this start costs the replicas their trust.
 func (c *Checker) runFlushes(ctx context.Context) {
-	for ctx.Err() == nil {
+	for pause := pollMax; task.Sleep(ctx, pause) == nil; pause = flushEvery {
 		err := c.cfg.Ledger.flush()
 		if err != nil {
 			c.cfg.Logger.Warn("failed to flush the record of comparisons", zap.Error(err))
-		}
-		select {
-		case <-time.After(flushEvery):
-		case <-ctx.Done():
 		}
 	}
 }

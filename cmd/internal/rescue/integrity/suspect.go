@@ -22,7 +22,7 @@ func (c *Checker) notify(ctx context.Context, x *comparison) {
 	for _, store := range x.outliers {
 		var err error
 		if x.got[store].Stamp == 0 { // an older release restarts without asking
-			err = c.turns.take(ctx, store)
+			err = c.takeTurn(ctx, store)
 		}
 		if err == nil {
 			_, err = suspectCall.Call(ctx, c.cfg.Peers, store, &integritypb.SuspectRequest{Region: uint64(x.region.ID), Keep: uint64(x.keep)})
@@ -114,7 +114,7 @@ func (x *comparison) rebuildsRight(leader raftid.StoreID) bool {
 // repair gives up the local replicas of regions, unless inTurn is set and it is not this store's turn.
 func (c *Checker) repair(ctx context.Context, regions []pdpb.Descriptor, inTurn bool) bool {
 	if inTurn {
-		err := c.takeTurn(ctx)
+		err := c.takeTurn(ctx, c.cfg.Peers.Self)
 		if err != nil {
 			c.logFor(&regions[0]).Warn("postponed the repair of a diverged replica", zap.Error(err))
 			return false
@@ -127,26 +127,31 @@ func (c *Checker) repair(ctx context.Context, regions []pdpb.Descriptor, inTurn 
 // awaitTurn returns when this store may restart, or has waited for so long that its request is outdated.
 func (c *Checker) awaitTurn(ctx context.Context) {
 	for began := time.Now(); time.Since(began) < turnMax; {
-		err := c.takeTurn(ctx)
+		err := c.takeTurn(ctx, c.cfg.Peers.Self)
 		if err == nil || task.Sleep(ctx, c.cfg.RetryPause) != nil {
 			return
 		}
 	}
 }
 
-// takeTurn fails if another store is being repaired, or if a group needs this store because another voter is down.
-func (c *Checker) takeTurn(ctx context.Context) error {
-	groups := []pdpb.Descriptor{c.cfg.Peers.Table().PD}
-	for _, r := range c.cfg.Host.All() {
-		groups = append(groups, r.Descriptor())
+// takeTurn fails if another store is being repaired, or if a group needs store because another voter is down.
+func (c *Checker) takeTurn(ctx context.Context, store raftid.StoreID) error {
+	groups := append([]pdpb.Descriptor{c.cfg.Peers.Table().PD}, c.cfg.Order.Regions()...)
+	if id, needed := neededBy(groups, store, c.countUp); needed {
+		return fmt.Errorf("a restart would cost group %d its quorum", id)
 	}
+	return c.turns.take(ctx, store)
+}
+
+// neededBy returns a group that would lose its quorum with store, and would not if its other voters were up.
+func neededBy(groups []pdpb.Descriptor, store raftid.StoreID, countUp func([]raftid.StoreID) int) (raftid.GroupID, bool) {
 	for i := range groups {
 		voters := groups[i].Voters()
-		if up := c.countUp(voters); up < len(voters) && up == len(voters)/2+1 && slices.Contains(voters, c.cfg.Peers.Self) {
-			return fmt.Errorf("a restart would cost group %d its quorum", groups[i].ID)
+		if up := countUp(voters); up < len(voters) && up == len(voters)/2+1 && slices.Contains(voters, store) {
+			return groups[i].ID, true
 		}
 	}
-	return c.turns.take(ctx, c.cfg.Peers.Self)
+	return 0, false
 }
 
 func (c *Checker) countUp(stores []raftid.StoreID) (up int) {

@@ -1,10 +1,12 @@
 package integrity
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"braid/cmd/internal/peercall/peercalltest"
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
@@ -40,4 +42,19 @@ func TestOneMemberRepairsAtATime(t *testing.T) {
 	c.Down[2] = true
 	pass(turnMax)
 	try("when the other never returns", 3, true)
+}
+
+func TestRestartWaitsOnlyForQuorumsThatItWouldBreak(t *testing.T) {
+	for words, want := range map[string]bool{
+		"a a -": true, "a a a - -": true,
+		"a a a": false, "a a a a -": false, "a a": false, "a": false, "a - -": false, "+a a a -": false,
+	} {
+		d, up := responses(words)
+		countUp := func(stores []raftid.StoreID) int {
+			return len(slices.DeleteFunc(slices.Clone(stores), func(s raftid.StoreID) bool { return up[s] == nil }))
+		}
+		if _, needed := neededBy([]pdpb.Descriptor{*d}, 1, countUp); needed != want {
+			t.Errorf("%s: needed=%t", words, needed)
+		}
+	}
 }
