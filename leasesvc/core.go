@@ -151,6 +151,8 @@ type lease struct {
 	recording bool
 	// estimated: the deadline comes from the record alone, so an inherited timer may lower it (L8).
 	estimated bool
+	// retired: it is from before a loss of writes, and no renewal moves its deadline (L16).
+	retired bool
 }
 
 type leaseState uint8
@@ -259,12 +261,7 @@ func (c *Core) LoadedAll(region pdpb.RegionID, term uint64) {
 }
 
 // left is what a record says is left of a lease.
-func left(rec *regionpb.LeaseRecord) time.Duration {
-	if rec.Remaining > 0 {
-		return seconds(rec.Remaining)
-	}
-	return seconds(rec.TTL)
-}
+func left(rec *regionpb.LeaseRecord) time.Duration { return seconds(rec.Left()) }
 
 // secondsMax keeps durations from overflowing: etcd's longest time to live, which leaves seven years.
 const secondsMax = 9_000_000_000
@@ -288,7 +285,7 @@ func (c *Core) Changed(region pdpb.RegionID, id int64, rec *regionpb.LeaseRecord
 			h.gone[id] = true
 		}
 	case l != nil:
-		l.recorded = rec.Remaining
+		l.setRecord(rec)
 		c.join(l, h, rec)
 	case h.gone != nil && !h.gone[id]:
 		// Not read yet: how long it has run is not known here.
@@ -299,10 +296,15 @@ func (c *Core) Changed(region pdpb.RegionID, id int64, rec *regionpb.LeaseRecord
 }
 
 func (c *Core) add(h *home, id int64, rec *regionpb.LeaseRecord, deadline, now time.Duration) {
-	l := &lease{id: id, grant: rec.Grant, ttl: seconds(rec.TTL), recorded: rec.Remaining, deadline: deadline, index: -1}
+	l := &lease{id: id, grant: rec.Grant, ttl: seconds(rec.TTL), deadline: deadline, index: -1}
+	l.setRecord(rec)
 	h.leases[id] = l
 	c.join(l, h, rec)
 	c.schedule(l, now)
+}
+
+func (l *lease) setRecord(rec *regionpb.LeaseRecord) {
+	l.recorded, l.retired = max(rec.Remaining, -rec.Remaining), rec.Retired()
 }
 
 // join puts a lease into the group of its record, in the state that it has.
@@ -430,7 +432,7 @@ const (
 
 // Renew gives a lease its full time to live again, and returns the seconds that may be promised: fewer while a
 // confirmation is late. forget says that the record holds less, which must be taken back (Checkpoint with 0) before
-// the client is told.
+// the client is told. Without that, 0 seconds say that the lease is retired.
 func (c *Core) Renew(region pdpb.RegionID, id int64, now time.Duration) (out Outcome, ttl int64, forget Action) {
 	h := c.homes[region]
 	if h == nil {
@@ -446,6 +448,10 @@ func (c *Core) Renew(region pdpb.RegionID, id int64, now time.Duration) (out Out
 		return Wait, 0, forget
 	}
 	switch ttl = c.promise(h, l, now); {
+	case l.retired && ttl == 0: // under a later leader, the id may be that of a new lease
+		return Unconfirmed, 0, forget
+	case l.retired:
+		return Renewed, 0, forget
 	case ttl == 0:
 		// Nothing is promised, but a lease whose holder keeps trying must outlast a slow quorum or an outage of pd.
 		l.deadline, l.estimated = max(l.deadline, now+l.ttl), false

@@ -41,6 +41,9 @@ func (s *Service) Renew(ctx context.Context, id int64) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
+		if out == Renewed && ttl == 0 {
+			return 0, ErrNotFound // it is retired
+		}
 		if out == Renewed {
 			return ttl, nil
 		}

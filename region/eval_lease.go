@@ -458,7 +458,7 @@ func (e *evaluator) checkpoint(l *regionpb.LeaseCommand) {
 			continue
 		}
 		if rec := e.leaseRecord(left.ID); e.err == nil && left.Means(rec) {
-			rec.Remaining = left.Remaining
+			rec.Checkpoint(left.Remaining)
 			e.setRecord(regionpb.LeaseKey(left.ID), rec.Append(nil))
 		}
 	}

@@ -113,8 +113,9 @@ func printBackup(out io.Writer, format, verb string, m *backup.Manifest, took ti
 			"revision": m.Revision, "keys": keys, "leases": m.Leases.Records, "ranges": int64(len(m.Ranges)), "bytes": size,
 		})
 	}
-	_, err := fmt.Fprintf(out, "%s revision %d with %d keys and %d leases (%s, %s) in %v\n",
-		verb, m.Revision, keys, m.Leases.Records, doctor.Count(len(m.Ranges), "range"), humanize.IBytes(uint64(size)), took.Round(time.Millisecond))
+	_, err := fmt.Fprintf(out, "%s revision %d with %s and %s (%s, %s) in %v\n",
+		verb, m.Revision, doctor.Count(int(keys), "key"), doctor.Count(int(m.Leases.Records), "lease"),
+		doctor.Count(len(m.Ranges), "range"), humanize.IBytes(uint64(size)), took.Round(time.Millisecond))
 	return err
 }
 

@@ -106,7 +106,7 @@ type offlinePlan struct {
 }
 
 func (r *offlineReport) describe(p *recovery.Plan) {
-	r.Plan = &offlinePlan{ClusterID: hexID(p.ClusterID), Revision: int64(p.Revision), Newest: int64(p.Newest), FirstRevision: int64(p.FirstRevision()),
+	r.Plan = &offlinePlan{ClusterID: hexID(p.ClusterID), Revision: int64(p.Revision), Newest: int64(p.Newest), FirstRevision: int64(p.FirstRevision),
 		Keys: p.Keys, Leases: p.Leases, Damaged: p.Damaged, Losses: p.Losses()}
 	if !p.ToBackup {
 		r.Plan.Member = newMemberJSON(uint64(p.Member.ID), p.Member.Name)

@@ -52,7 +52,7 @@ func newRecoveryReport(run *onlineclient.Recovery, n storeNames, dryRun, recover
 }
 
 func lossWarnings(unheard []uint64, n storeNames) []string {
-	warnings := []string{recovery.LockWarning}
+	warnings := []string{recovery.LeaseNotice}
 	for _, id := range unheard {
 		warnings = append(warnings, fmt.Sprintf("Member %s did not respond. This report assumes that it has no quarantined copy of these ranges.", n.of(id)))
 	}
@@ -74,7 +74,7 @@ func (r *recoveryReport) printOutcome(w io.Writer) {
 		if r.CompactRevision != 0 {
 			at = fmt.Sprint(" at revision ", r.CompactRevision)
 		}
-		fmt.Fprintf(w, "The cluster is compacted%s. Keys whose leases were lost are being deleted.\n%s\n", at, recovery.LockWarning)
+		fmt.Fprintf(w, "The cluster is compacted%s. Keys whose leases were lost are being deleted.\n%s\n", at, recovery.LeaseNotice)
 	}
 	fmt.Fprintln(w, "The cluster now copies the missing replicas and removes the lost members; braid store list shows the progress.")
 }

@@ -14,7 +14,7 @@ func TestRecoveryReportOfUnacknowledgedCommit(t *testing.T) {
 	r := newRecoveryReport(run, nil, false, true)
 	var out strings.Builder
 	r.printOutcome(&out)
-	if text := out.String(); !r.Loss || !strings.Contains(text, "Recovered 2 region(s)") || !strings.Contains(text, "is compacted.") || !strings.Contains(text, "holds a lock") {
+	if text := out.String(); !r.Loss || !strings.Contains(text, "Recovered 2 region(s)") || !strings.Contains(text, "is compacted.") || !strings.Contains(text, "can no longer be renewed") {
 		t.Errorf("%+v\n%s", r, text)
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/diagnose/usageview"
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/repository"
@@ -47,7 +48,9 @@ a member receives only its share of a backup.
 Without --initial-cluster, every member receives all keys, and the flags of the first start define the cluster.
 
 From the repository of a continuous backup, it restores the newest state, or that of --to-revision or --to-time.
-Clients may have seen later revisions, so the revision is raised and compacted unless --keep-revision is given.
+
+Clients may have seen later writes. So the cluster raises its revision at its first start and compacts there, and
+the restored leases run out without renewals. For a migration that loses no write, pass --keep-revision.
 
 With --prefix, it makes no directory. It returns the keys with that prefix to the target, in a running cluster.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -97,8 +100,14 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 			if err != nil {
 				return explainRestore(err, args[0], dir)
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "restored revision %d with %d keys, %d versions and %d leases into %s in %v\n",
-				r.Revision, r.Keys, r.Versions, r.Leases, dir, r.Took.Round(time.Millisecond))
+			fmt.Fprintf(cmd.OutOrStdout(), "restored revision %d with %s, %s and %s into %s in %v\n", r.Revision,
+				doctor.Count(int(r.Keys), "key"), doctor.Count(int(r.Versions), "version"), doctor.Count(int(r.Leases), "lease"), dir, r.Took.Round(time.Millisecond))
+			if r.RaiseAbove > 0 {
+				fmt.Fprintln(cmd.OutOrStdout(), "the cluster will raise the revision and compact there when it first starts, so that watchers list again")
+			}
+			if r.LeasesRetired && r.Leases > 0 {
+				fmt.Fprintln(cmd.OutOrStdout(), "the leases cannot be renewed, and will run out, so that the holders of locks notice the restore")
+			}
 			if r.Replicas > 0 {
 				fmt.Fprintf(cmd.OutOrStdout(), "this member holds %d of %d ranges\n", r.Ranges, len(r.SplitKeys)+1)
 			}
@@ -109,12 +118,14 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 				fmt.Fprintln(cmd.OutOrStdout(), "warning:", warning)
 			}
 			return printResult(restoreJSON{DataDir: dir, Revision: int64(r.Revision), Keys: r.Keys, Versions: r.Versions, Leases: r.Leases,
+				RaisesRevision: r.RaiseAbove > 0, LeasesRenewable: !r.LeasesRetired,
 				UnknownLeases: r.UnknownLeases, Ranges: r.Ranges, TotalRanges: len(r.SplitKeys) + 1, Point: point.restored, Warnings: r.Warnings})
 		}}
 	f := c.Flags()
 	f.StringVar(&dir, "data-dir", "", "directory to make; it must not exist, or be empty (default <name>.braid)")
-	f.Int64Var(&o.Bump, "bump-revision", 0, "amount to add to the revision, so that it exceeds every revision that clients have seen")
-	f.BoolVar(&o.Compacted, "mark-compacted", false, "mark all history as compacted, so that watchers list again")
+	f.Int64Var(&o.Bump, "bump-revision", 0, "add exactly this amount to the revision, instead of raising it at the first start")
+	f.BoolVar(&o.Compacted, "mark-compacted", false, "with --bump-revision: mark all history as compacted, so that watchers list again")
+	f.BoolVar(&o.KeepRevision, "keep-revision", false, "keep the revision and the history, and let clients renew their leases; only if no client has seen a later write")
 	f.BoolVar(&o.SkipHash, "skip-hash-check", false, "accept a file without a checksum, such as etcd's member/snap/db")
 	f.BoolVar(&o.CurrentFormat, "current-format", false, "write the current engine format, so that the member need not rewrite its data; releases 0.1 and 0.2 cannot open it")
 	f.String("wal-dir", "", "ignored: the WAL is created at the first start, so pass this flag there")
@@ -129,16 +140,18 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 }
 
 type restoreJSON struct {
-	DataDir       string         `json:"dataDir"`
-	Revision      int64          `json:"revision"`
-	Keys          int64          `json:"keys"`
-	Versions      int64          `json:"versions"`
-	Leases        int64          `json:"leases"`
-	UnknownLeases int64          `json:"leasesWithUnknownTTL"`
-	Ranges        int            `json:"ranges"` // that this member holds
-	TotalRanges   int            `json:"totalRanges"`
-	Point         *restoredPoint `json:"point,omitempty"`
-	Warnings      []string       `json:"warnings,omitempty"`
+	DataDir         string         `json:"dataDir"`
+	Revision        int64          `json:"revision"`
+	Keys            int64          `json:"keys"`
+	Versions        int64          `json:"versions"`
+	Leases          int64          `json:"leases"`
+	UnknownLeases   int64          `json:"leasesWithUnknownTTL"`
+	Ranges          int            `json:"ranges"` // that this member holds
+	TotalRanges     int            `json:"totalRanges"`
+	RaisesRevision  bool           `json:"raisesRevision"` // at the first start
+	LeasesRenewable bool           `json:"leasesRenewable"`
+	Point           *restoredPoint `json:"point,omitempty"`
+	Warnings        []string       `json:"warnings,omitempty"`
 }
 
 // restoreBackup restores a one-off backup or a snapshot file.

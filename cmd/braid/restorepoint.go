@@ -48,7 +48,6 @@ func (f *pointFlags) register(cmd *cobra.Command, o *restore.Options) {
 	fs.Int64Var((*int64)(&f.target.Position), "to-position", 0, "restore a repository to the exact point that another member's restore printed")
 	fs.IntVar(&f.target.Timeline, "timeline", 0, "timeline of the target, if a repository has it on several")
 	fs.Int64Var((*int64)(&f.target.Full), "from-full", 0, "revision of the full backup to start from (default: the newest before the target)")
-	fs.BoolVar(&o.KeepRevision, "keep-revision", false, "keep the target's revision and the history since the full backup, instead of raising and compacting it")
 	fs.BoolVar(&o.AcceptUnknownUsers, "accept-unknown-users", false, "restore a target whose users are unknown, although that may admit clients that the source refused")
 	f.set = fs
 	cli.OutputFlag(cmd.Flags(), &f.output)
@@ -123,10 +122,7 @@ func (f *pointFlags) restore(ctx context.Context, out io.Writer, r *repository.R
 	same := fmt.Sprintf("--to-position %d --from-full %d", p.Position, p.Full.Revision)
 	if o.KeepRevision {
 		same += " --keep-revision"
-	} else {
-		if o.Bump == 0 {
-			o.Bump = restore.DefaultBump(r.Catalog, p)
-		}
+	} else if o.Bump > 0 {
 		same += fmt.Sprintf(" --bump-revision %d", o.Bump)
 	}
 	if o.AcceptUnknownUsers {

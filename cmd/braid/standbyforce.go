@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"braid/cmd/internal/diagnose/doctor"
-	"braid/cmd/internal/rescue/raise"
+	"braid/cmd/internal/rescue/recovery"
 	"braid/cmd/internal/standby/standbypb"
 )
 
@@ -50,8 +50,8 @@ func (p *promotion) describeLoss(plan *standbypb.ForceResponse) {
 		p.Say("WARNING: the standby's users are outdated. Once promoted, it admits clients that the source refused, perhaps without authentication.")
 	}
 	p.describeLeases(plan)
-	p.Say("The revision will be raised to %d and compacted, so watchers must list again.", plan.Revision)
-	p.Say("Warning: %s, back the promoted cluster up and restore that with --bump-revision %d --mark-compacted.", raise.Unseen, raise.Step)
+	p.Say("The revision will be raised to at least %d and compacted, so watchers must list again.", plan.Revision)
+	p.Say("%s", recovery.LeaseNotice)
 	p.Say("The source cannot be fenced. If it is only unreachable, or starts again, there are two writable clusters.")
 }
 
@@ -60,7 +60,7 @@ func (p *promotion) describeLeases(r *standbypb.ForceResponse) {
 	case r.AssumedTtl == 0: // release 0.3 does not list them
 		p.Say("A lease whose TTL the standby had not read yet gets 60 seconds.")
 	case r.UnknownLeases > 0:
-		p.Say("WARNING: the TTL of %s is unknown. Each gets %d seconds, and then loses its keys unless it is renewed. The first are %s; -o json lists more.",
+		p.Say("WARNING: the TTL of %s is unknown. Each gets %d seconds, and then loses its keys. The first are %s; -o json lists more.",
 			doctor.Count(int(r.UnknownLeases), "lease"), r.AssumedTtl, strings.Join(leaseIDs(ids[:min(len(ids), 10)]), ", "))
 	}
 }

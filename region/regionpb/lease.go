@@ -15,11 +15,40 @@ type LeaseRecord struct {
 	Grant uint64
 	// TTL is what was granted, in seconds.
 	TTL int64
-	// Remaining is how many seconds were left at the last checkpoint; 0: all of TTL.
+	// Remaining is how many seconds were left at the last checkpoint; 0: all of TTL. It is negated in a
+	// retired lease, which releases through 0.8 and etcd read as 0.
 	Remaining int64
 	// Spans are those of the regions that registered, besides the record's own (L1): all attached
 	// keys lie in them or in the region that owns the record now.
 	Spans []mvcc.Span
+}
+
+// Retired reports whether the lease is from before a loss of writes. Its holder may have lost a lock, so it cannot be
+// renewed, and runs out (L16).
+func (l *LeaseRecord) Retired() bool { return l.Remaining < 0 }
+
+// Retire keeps the lease from being renewed.
+func (l *LeaseRecord) Retire() { l.Remaining = -max(l.Left(), 1) }
+
+// Left returns the seconds that the lease had at its last checkpoint, or its TTL without one.
+func (l *LeaseRecord) Left() int64 {
+	if l.Remaining == 0 {
+		return l.TTL
+	}
+	return max(l.Remaining, -l.Remaining)
+}
+
+// Checkpoint records the seconds that are left, or all of them for 0. A negative number retires the lease, and nothing
+// takes that back.
+func (l *LeaseRecord) Checkpoint(remaining int64) {
+	switch {
+	case remaining < 0:
+		l.Retire()
+	case !l.Retired():
+		l.Remaining = remaining
+	case remaining > 0:
+		l.Remaining = -remaining
+	}
 }
 
 // AddSpan says that keys may lie in a span too; false when the record says so already.
@@ -92,7 +121,7 @@ func DecodeLeaseRecord(data []byte) (*LeaseRecord, error) {
 // String prints the record in one line.
 func (l *LeaseRecord) String() string {
 	s := fmt.Sprintf("ttl=%d", l.TTL)
-	if l.Remaining > 0 {
+	if l.Remaining != 0 {
 		s += fmt.Sprintf(" remaining=%d", l.Remaining)
 	}
 	for _, span := range l.Spans {

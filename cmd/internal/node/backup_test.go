@@ -171,9 +171,9 @@ func TestRestoreShares(t *testing.T) {
 		for _, m := range n.cfg.Members() {
 			cluster.Founders = append(cluster.Founders, pdpb.Store{ID: raftid.StoreID(m.ID), Name: m.Name, PeerURLs: m.PeerURLs})
 		}
-		res := mustDo[*restore.Result](t)(restore.Run(ctx, dir, n.cfg.DataDir, restore.Options{Cluster: cluster, Replicas: 3}))
+		res := mustDo[*restore.Result](t)(restore.Run(ctx, dir, n.cfg.DataDir, restore.Options{Cluster: cluster, Replicas: 3, KeepRevision: true}))
 		restoredKeys, restoredLeases = restoredKeys+res.Keys, restoredLeases+res.Leases
-		if whole := mustDo[*restore.Result](t)(restore.Run(ctx, dir, t.TempDir(), restore.Options{})); whole.Keys != keys || whole.ID == res.ID {
+		if whole := mustDo[*restore.Result](t)(restore.Run(ctx, dir, t.TempDir(), restore.Options{KeepRevision: true})); whole.Keys != keys || whole.ID == res.ID {
 			t.Errorf("a full restore has %d keys and id %x; the share has id %x", whole.Keys, whole.ID, res.ID)
 		}
 		// The directory decides the members and their shares, whatever the flags say.

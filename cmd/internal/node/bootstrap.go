@@ -1,6 +1,8 @@
 package node
 
 import (
+	"time"
+
 	"braid/pd"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
@@ -14,7 +16,7 @@ func (n *Node) bootstrap() *pd.Bootstrap {
 		return nil
 	}
 	if n.restored != nil {
-		b.Restored, b.Settings = n.restored.Restored, n.restored.Settings
+		b.Restored, b.Settings = n.restored.Bootstrap(b.Mode, time.Now()), n.restored.Settings
 	}
 	switch {
 	case n.initialMode() == pdpb.SingleGroup:

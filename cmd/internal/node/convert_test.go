@@ -264,7 +264,7 @@ func TestRecoverConverted(t *testing.T) {
 
 	check := func(x *testNode) {
 		t.Helper()
-		if got, at := listKeys(t, x.client()); got != want || at != rev+1e9 || len(x.n.oracle.Regions()) != 2 {
+		if got, at := listKeys(t, x.client()); got != want || at < rev+1e9 || len(x.n.oracle.Regions()) != 2 {
 			t.Errorf("%s recovered %s at %d in %v, want %s", x.cfg.Name, got, at, x.n.oracle.Regions(), want)
 		}
 		c.stop(x)

@@ -268,6 +268,9 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.awaitLeaders(ctx); err != nil {
 		return err
 	}
+	if err := n.awaitRaise(ctx); err != nil {
+		return err
+	}
 	if err := n.repair.StartChecks(ctx); err != nil {
 		return err
 	}

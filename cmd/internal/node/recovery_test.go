@@ -84,10 +84,15 @@ func TestForceNewCluster(t *testing.T) {
 		}
 
 		n.cfg.ForceNewCluster, n.cfg.SplitKeys = true, nil
+		var raised int64
 		for range 2 { // the second time changes nothing
 			c.restart(n)
 			root = n.clientOf("root")
-			if got, at := listKeys(t, root); got != want || at != rev+1e9 || len(n.n.oracle.Regions()) != regions {
+			got, at := listKeys(t, root)
+			if raised == 0 {
+				raised = at
+			}
+			if got != want || at != raised || at < rev+1e9 || len(n.n.oracle.Regions()) != regions {
 				t.Fatalf("recovered %s at %d in %d regions, had %s at %d in %d", got, at, len(n.n.oracle.Regions()), want, rev, regions)
 			}
 		}
@@ -96,9 +101,10 @@ func TestForceNewCluster(t *testing.T) {
 			t.Errorf("members: %v", list)
 		}
 		errIs(t, "a read without a user", second(n.client().Get(ctx, "b")), rpctypes.ErrUserEmpty)
-		if w := <-root.Watch(ctx, "b", clientv3.WithRev(rev+1)); w.CompactRevision != rev+1e9 {
+		if w := <-root.Watch(ctx, "b", clientv3.WithRev(rev+1)); w.CompactRevision != raised {
 			t.Errorf("a resumed watch: %+v", w)
 		}
+		errIs(t, "a renewal", second(root.KeepAliveOnce(ctx, lease.ID)), rpctypes.ErrLeaseNotFound)
 
 		old.refusesToStart("superseded by an offline recovery")
 

@@ -78,7 +78,7 @@ func TestRestore(t *testing.T) {
 			if err := os.RemoveAll(n.cfg.DataDir); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := restore.Run(ctx, file, n.cfg.DataDir, restore.Options{Logger: zap.NewNop()}); err != nil {
+			if _, err := restore.Run(ctx, file, n.cfg.DataDir, restore.Options{KeepRevision: true, Logger: zap.NewNop()}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -11,7 +11,9 @@ import (
 
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/rescue/etcddir"
+	"braid/cmd/internal/rescue/raise"
 	"braid/cmd/internal/rescue/restore"
+	"braid/pd/pdpb"
 )
 
 // mayListMembers reports whether dir may make the cluster flags irrelevant. If it does not, a first start checks them.
@@ -47,6 +49,29 @@ func (n *Node) importEtcd(ctx context.Context) error {
 		return fmt.Errorf("recording the committed order would overwrite etcd's WAL in %s", im.Dir.Member())
 	}
 	return im.Run(ctx)
+}
+
+// awaitRaise keeps the founder of a restored single-group cluster from serving the restored revision.
+func (n *Node) awaitRaise(ctx context.Context) error {
+	if n.restored == nil || n.restored.RaiseAbove == 0 || n.oracle.MultiGroup() {
+		return nil
+	}
+	single := raise.SingleGroup{
+		Restored: n.restored.Revision, Known: n.restored.RaiseAbove, Held: n.cfg.HoldClusterVersion && n.table().Level < pdpb.LevelImport,
+		Oracle: n.oracle, Host: n.host, Engine: n.engine, Logger: n.log,
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- single.Await(ctx) }()
+	select {
+	case err := <-done:
+		return err
+	case err := <-n.fatal:
+		cancel()
+		<-done
+		return err
+	}
 }
 
 // restoredShare reports whether the data directory was restored with only this member's ranges.

@@ -71,7 +71,7 @@ func (s *Service) force(ctx context.Context, req *standbypb.ForceRequest) (*stan
 		}
 	}
 	err = errors.Join(s.convert(ctx, v.state), s.listUnknownLeases(resp))
-	resp.Before.Revision, resp.Revision, resp.MultiGroup = v.state.LastRevision, raisedRevision(v), s.cfg.Cluster.MultiGroup()
+	resp.Before.Revision, resp.Revision, resp.MultiGroup = v.state.LastRevision, int64(s.cfg.Cluster.Mark().Floor), s.cfg.Cluster.MultiGroup()
 	return resp, err
 }
 
@@ -81,7 +81,7 @@ const errOutdatedUsers standbypb.Refusal = "the standby has not got its source's
 
 // raisedRevision is above every revision of the source that the standby has heard of (H7).
 func raisedRevision(v view) int64 {
-	return int64(raise.Above(cmp.Or(mvcc.Revision(v.state.LastRevision), v.revision), mvcc.Revision(v.state.SourceRevision)))
+	return int64(raise.Above(max(cmp.Or(mvcc.Revision(v.state.LastRevision), v.revision), mvcc.Revision(v.state.SourceRevision)), time.Now()))
 }
 
 // unknownLeasesListed bounds the ids in a response.
@@ -149,7 +149,7 @@ func (s *Service) checkOtherMembers(ctx context.Context, state *standbypb.State)
 		"add them and promote without --force, or stop it for good first", head, strings.Join(cfg.Endpoints, ",")))
 }
 
-// finishForce raises the revision, compacts there, and promotes (H7). Each step can be repeated by the next leader.
+// finishForce retires the leases, raises the revision, compacts there, and promotes (H7). Each step can be repeated by the next leader.
 func (s *Service) finishForce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
@@ -165,10 +165,17 @@ func (s *Service) finishForce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	raised := mvcc.Revision(raisedRevision(view{state: state}))
-	if err := w.write(ctx, nil, raised, true); err != nil {
+	err = w.retireLeases(ctx)
+	if err != nil {
 		return err
 	}
+	if int64(w.applied()) <= state.LastRevision { // otherwise an earlier attempt has raised it
+		err = w.write(ctx, nil, mvcc.Revision(raisedRevision(view{state: state})), true)
+		if err != nil {
+			return err
+		}
+	}
+	raised := w.applied()
 	if err := s.compact(ctx, raised); err != nil {
 		return err
 	}

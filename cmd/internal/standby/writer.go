@@ -227,6 +227,33 @@ func (w *writer) setLeases(ctx context.Context, listed map[int64]int64) error {
 	return nil
 }
 
+// retireLeases keeps all leases from being renewed after the promotion (L16).
+func (w *writer) retireLeases(ctx context.Context) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var records []regionpb.RecordEffect
+	var invalid error
+	err := w.engine.Records(mvcc.RecordLease, mvcc.Span{}, func(k mvcc.RecordKey, value []byte) bool {
+		var rec *regionpb.LeaseRecord
+		rec, invalid = regionpb.DecodeLeaseRecord(value)
+		if invalid == nil && !rec.Retired() {
+			rec.Retire()
+			records = append(records, regionpb.RecordEffect{Key: regionpb.LeaseKey(k.ID), Value: rec.Append(nil)})
+		}
+		return invalid == nil
+	})
+	if err := errors.Join(err, invalid); err != nil {
+		return err
+	}
+	for part := range slices.Chunk(records, recordsMax) {
+		err := w.propose(ctx, &regionpb.Import{Base: w.applied(), Records: part})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // localCursor describes an applied revision.
 func localCursor(ctx context.Context, engine mvcc.Reader, rev mvcc.Revision, floor func() mvcc.Revision) (changes.Cursor, error) {
 	c := changes.Cursor{Revision: rev}

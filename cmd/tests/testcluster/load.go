@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,6 +30,8 @@ type Load struct {
 	// Leases and Writers list what KeepAlive and Start were given.
 	Leases  []clientv3.LeaseID
 	Writers []*Writer
+	// MayBeRetired permits refused renewals, as after a loss of writes.
+	MayBeRetired atomic.Bool
 
 	t               *testing.T
 	bounds          Bounds
@@ -117,6 +120,9 @@ func (l *Load) KeepAlive(client *clientv3.Client, id clientv3.LeaseID) {
 	l.Repeat(time.Second, 2*time.Second, func(ctx context.Context) error {
 		_, err := client.KeepAliveOnce(ctx, id)
 		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
+			if l.MayBeRetired.Load() {
+				return nil
+			}
 			lost()
 		}
 		return err

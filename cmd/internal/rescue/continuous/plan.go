@@ -54,7 +54,7 @@ func decide(last *repository.Log, o observed, newTimeline bool) (start, error) {
 		reason = fmt.Sprintf("it is cluster %x, and timeline %d is of cluster %x", o.cluster, last.Timeline, last.Cluster)
 	case o.head < end.Revision:
 		reason = fmt.Sprintf("it went back from revision %d to %d, as after a restore", end.Revision, o.head)
-	case o.compacted && o.head-end.Revision >= raisedMin:
+	case o.compacted && (o.head-end.Revision >= raisedMin || raise.Overtook(end.Revision, o.head, last.Through())):
 		reason = fmt.Sprintf("its revision was raised from %d to %d, as after a restore", end.Revision, o.head)
 	case !o.compacted && !o.cursor.Matches(end):
 		reason = fmt.Sprintf("its revision %d has other changes than before, as after a restore", end.Revision)

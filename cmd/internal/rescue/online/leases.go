@@ -57,6 +57,10 @@ func (s *Service) leading() bool {
 func (s *Service) repairLeases(ctx context.Context, at *repairCursor) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	err := s.retireLeases(ctx, at.rev)
+	if err != nil {
+		return err
+	}
 	logged := time.Now()
 	done, err := s.cfg.Router.RepairLeases(ctx, at.key, func(key []byte) {
 		if at.key = key; !s.leading() {

@@ -109,6 +109,9 @@ func (s *Service) step(ctx context.Context, req *onlinepb.StepRequest) (*onlinep
 		return nil, err
 	}
 	resp := describe(plan)
+	if dir := s.cfg.Oracle.Directory(); plan.Empty() && dir.Cluster != nil && mustRetire(dir.Cluster.LeaseRepair, dir.Settings) {
+		resp.Waiting = "the leases from before the loss are being retired" // leases that are granted after the command stay
+	}
 	var accepted []recovery.Loss
 	for _, r := range req.Accepted {
 		accepted = append(accepted, recovery.Loss{Region: pdpb.RegionID(r.Id), Source: pdpb.Source(r.Source), First: mvcc.Revision(r.FirstLost), Newest: r.NewestItem})

@@ -80,6 +80,7 @@ type cover struct {
 	parts    []replica // in key order, without overlap
 	lost     []Range
 	limiting []Range // complete through revision and no further
+	retire   bool    // makes the leases run out
 }
 
 // piece is a range that each replica contains entirely or not at all.

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"braid/cmd/internal/rescue/raise"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -19,6 +18,10 @@ type Plan struct {
 	Removed  []pdpb.Store
 	// Revision is the state that is recovered. Newest is the highest revision that any survivor knows of.
 	Revision, Newest mvcc.Revision
+	// FirstRevision is where the new cluster starts and is compacted.
+	FirstRevision mvcc.Revision
+	// Lossless says that the survivors are known to have every acknowledged write. Otherwise the leases are retired.
+	Lossless bool
 	Contents
 	// Behind are the ranges that keep Revision below Newest.
 	Behind []Range
@@ -31,9 +34,6 @@ type Plan struct {
 	// standby is set if the cluster is one.
 	standby *standbypb.State
 }
-
-// FirstRevision is where the new cluster starts and is compacted.
-func (p *Plan) FirstRevision() mvcc.Revision { return raise.Above(p.Newest) }
 
 // Losses describes each known or possible loss.
 func (p *Plan) Losses() []string {
@@ -56,8 +56,11 @@ func (p *Plan) Losses() []string {
 	if p.standby.GetUsersUnsafe() {
 		losses = append(losses, "Warning: the standby's users are outdated. A restore admits clients that its source refused, perhaps without authentication.")
 	}
-	return append(losses, fmt.Sprintf("History is discarded: the cluster restarts at revision %d, compacted there.", p.FirstRevision()),
-		fmt.Sprintf("Warning: %s, the recovery must be to a backup (--to-backup), which you restore with --bump-revision %d --mark-compacted.", raise.Unseen, raise.Step), LockWarning)
+	losses = append(losses, fmt.Sprintf("History is discarded: the cluster restarts at revision %d, compacted there.", p.FirstRevision))
+	if !p.Lossless {
+		losses = append(losses, LeaseNotice)
+	}
+	return losses
 }
 
 func (p *Plan) String() string {

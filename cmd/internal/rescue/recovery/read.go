@@ -76,6 +76,9 @@ func (c *cover) leases() (map[int64]leaseTimes, error) {
 				damaged = fmt.Errorf("lease %x: %w", uint64(k.ID), err)
 				return false
 			}
+			if c.retire {
+				rec.Retire()
+			}
 			leases[k.ID] = leaseTimes{rec.TTL, rec.Remaining}
 			return true
 		})

@@ -21,9 +21,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/rescue/backup"
+	"braid/cmd/internal/rescue/raise"
 	"braid/cmd/internal/rescue/restore"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/gateway/auth"
@@ -244,6 +246,8 @@ func (r *Recovery) plan(ctx context.Context) error {
 	if p.Revision < p.Newest {
 		p.Behind = r.cover.limiting
 	}
+	p.FirstRevision, p.Lossless = raise.Above(p.Newest, time.Now()), r.losesNothing(&p)
+	r.cover.retire = !p.Lossless
 	// With values, so that damage shows before the operator confirms.
 	p.Contents, err = r.cover.read(ctx, mvcc.ScanOptions{},
 		r.reporting("counting keys", 0, func(*mvcc.Version) error { return nil }), func(_, _, _ int64) error { return nil })
@@ -286,7 +290,7 @@ func (r *Recovery) build(ctx context.Context, dir string, generation uint64) err
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	first := r.Plan.FirstRevision()
+	first := r.Plan.FirstRevision
 	restored := &restore.Restored{Restored: pdpb.Restored{ID: generation, Revision: first, Floor: first}}
 	// The member's own alarms stay, and so does a standby's fence, which names no member.
 	restored.Settings = slices.DeleteFunc(slices.Clone(r.directory.Settings), func(s pdpb.Setting) bool {

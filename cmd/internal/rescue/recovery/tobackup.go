@@ -77,7 +77,7 @@ func (r *Recovery) export(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	first := &backuppb.ExportResponse{Header: backup.NewHeader(r.Plan.ClusterID, r.Plan.FirstRevision(), r.directory.Settings, r.directory.Regions)}
+	first := &backuppb.ExportResponse{Header: backup.NewHeader(r.Plan.ClusterID, r.Plan.FirstRevision, r.directory.Settings, r.directory.Regions)}
 	first.Header.Whole = true // a raised revision has no changes
 	for id, l := range leases {
 		first.Leases = append(first.Leases, &backuppb.Lease{Id: id, Ttl: l.ttl, Remaining: l.remaining})

@@ -86,7 +86,7 @@ func TestRecoverToBackup(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	res, err := restore.Run(t.Context(), dest, t.TempDir(), restore.Options{})
-	if must(t, err); res.Revision != 5+1_000_000_000 || res.Floor != res.Revision {
+	if must(t, err); res.Revision < 5+1_000_000_000 || res.Floor != res.Revision {
 		t.Errorf("restored at revision %d, compacted at %d", res.Revision, res.Floor)
 	}
 

@@ -25,10 +25,10 @@ func RunBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*R
 func fromBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*Result, error) {
 	return install(dir, o, func(staging string, res *Result) error {
 		res.Revision, res.Floor = mvcc.Revision(b.Revision), mvcc.Revision(b.Revision)
-		if err := res.raise(o, res.Revision); err != nil {
+		if err := res.describe(ctx, b, b.Checksum, o); err != nil {
 			return err
 		}
-		if err := res.describe(ctx, b, b.Checksum, o); err != nil {
+		if err := res.allowForLoss(o, res.Revision); err != nil {
 			return err
 		}
 		if !b.Whole {

@@ -50,7 +50,7 @@ func (res *Result) checkAlarms(c *snapfile.Content) error {
 func readDatabase(ctx context.Context, db *bbolt.DB, staging string, o Options, res *Result) error {
 	return snapfile.Read(db, func(c *snapfile.Content) error {
 		res.Revision, res.Floor = c.Revision, c.Floor
-		if err := res.raise(o, c.Revision); err != nil {
+		if err := res.allowForLoss(o, c.Revision); err != nil {
 			return err
 		}
 		return res.fill(staging, o, func(w *Writer) error { return copyDatabase(ctx, c, w, o, res) })

@@ -102,7 +102,7 @@ func (im *Import) run(ctx context.Context) error {
 		return fmt.Errorf(`%w; to use a snapshot instead, run "braid restore SNAPSHOT --data-dir NEW" and start with --data-dir NEW`, err)
 	}
 	defer db.Close()
-	log, cluster, err := im.inspect(ctx, db)
+	log, cluster, forced, err := im.inspect(ctx, db)
 	if err != nil {
 		return err
 	}
@@ -111,13 +111,14 @@ func (im *Import) run(ctx context.Context) error {
 		return err
 	}
 	sometimes := rate.Sometimes{Interval: 2 * time.Second}
-	o := Options{Cluster: cluster, Logger: im.Logger, Progress: func(done, total int64) {
+	// Clients may have seen more than the snapshot that etcdutl has restored.
+	o := Options{KeepRevision: !log.FreshlyRestored(), Cluster: cluster, Logger: im.Logger, Progress: func(done, total int64) {
 		sometimes.Do(func() {
 			im.Logger.Info("import in progress", zap.Int64("done-bytes", done), zap.Int64("total-bytes", total))
 		})
 	}}
 	res, err := install(im.Dir.Data, o, func(staging string, res *Result) (err error) {
-		res.Term = log.Term()
+		res.Term, res.LeasesRetired = log.Term(), forced
 		if res.EtcdFingerprint, err = im.Dir.Fingerprint(); err != nil {
 			return err
 		}
@@ -142,15 +143,16 @@ func (im *Import) run(ctx context.Context) error {
 		return err
 	}
 	im.Logger.Info("imported etcd data directory; etcd's files are unchanged and no longer used", zap.String("path", im.Dir.Member()),
-		zap.Int64("revision", int64(res.Revision)), zap.Int64("keys", res.Keys), zap.Int64("leases", res.Leases), zap.Duration("took", time.Since(began)))
+		zap.Int64("revision", int64(res.Revision)), zap.Int64("keys", res.Keys), zap.Int64("leases", res.Leases),
+		zap.Bool("raise-revision", res.RaiseAbove > 0), zap.Bool("leases-renewable", !res.LeasesRetired), zap.Duration("took", time.Since(began)))
 	return nil
 }
 
-// inspect reads the WAL and decides which cluster the directory founds.
-func (im *Import) inspect(ctx context.Context, db *bbolt.DB) (*etcddir.Log, *Cluster, error) {
+// inspect reads the WAL and decides which cluster the directory founds. forced says that it leaves other members out.
+func (im *Import) inspect(ctx context.Context, db *bbolt.DB) (_ *etcddir.Log, _ *Cluster, forced bool, _ error) {
 	applied, records, err := raftState(db)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, false, err
 	}
 	log, err := im.Dir.ReadLog(ctx, applied)
 	if errors.Is(err, etcddir.ErrNoWAL) {
@@ -161,31 +163,31 @@ func (im *Import) inspect(ctx context.Context, db *bbolt.DB) (*etcddir.Log, *Clu
 		members, err = log.Members(records)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf(`%w; to use the database alone and lose writes that are only in the WAL, run "braid restore %s --skip-hash-check --data-dir NEW" and start with --data-dir NEW`,
+		return nil, nil, false, fmt.Errorf(`%w; to use the database alone and lose writes that are only in the WAL, run "braid restore %s --skip-hash-check --data-dir NEW" and start with --data-dir NEW`,
 			err, notation.ShellWord(im.Dir.Database()))
 	}
 	c := &Cluster{ID: log.ClusterID, Self: raftid.StoreID(log.MemberID), Founders: members}
 	self := slices.IndexFunc(members, func(m pdpb.Store) bool { return m.ID == c.Self })
 	switch {
 	case self < 0:
-		return nil, nil, fmt.Errorf("its member %s was removed or has not finished joining; %s", c.Self, migrationSteps)
+		return nil, nil, false, fmt.Errorf("its member %s was removed or has not finished joining; %s", c.Self, migrationSteps)
 	case len(members) == 1:
 	case im.ForceNewCluster:
 		im.Logger.Warn("importing one etcd member as a new cluster; writes that it does not know to be committed are lost", zap.Int("removed-members", len(members)-1))
 		log.DropUncommitted()
 		c.Founders = members[self : self+1]
 	case !log.FreshlyRestored():
-		return nil, nil, fmt.Errorf("it belongs to a cluster of %d members, and the others may have newer writes; %s; if the other members are lost, start once with --force-new-cluster",
+		return nil, nil, false, fmt.Errorf("it belongs to a cluster of %d members, and the others may have newer writes; %s; if the other members are lost, start once with --force-new-cluster",
 			len(members), migrationSteps)
 	}
 	if len(c.Founders) == 1 && len(c.Founders[0].PeerURLs) == 0 {
 		c.Founders[0].PeerURLs = im.PeerURLs
 	}
-	return log, c, nil
+	return log, c, len(c.Founders) < len(members), nil
 }
 
 const migrationSteps = `to migrate, (1) run the etcd cluster with its clients stopped, (2) run "etcdctl snapshot save etcd.db", (3) stop etcd, ` +
-	`(4) run "braid restore etcd.db --data-dir NEW" on every member, (5) start braid on each with --data-dir NEW and an --initial-cluster that lists all members`
+	`(4) run "braid restore etcd.db --keep-revision --data-dir NEW" on every member, (5) start braid on each with --data-dir NEW and an --initial-cluster that lists all members`
 
 // raftState returns a database's consistent index and member records.
 func raftState(db *bbolt.DB) (applied uint64, members [][]byte, err error) {

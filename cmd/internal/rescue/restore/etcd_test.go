@@ -66,7 +66,7 @@ func checkFixture(t *testing.T, dir string, want *pb.RangeResponse, bump int64) 
 	r, err := Read(dir)
 	check(t, err)
 	floor := mvcc.Revision(5)
-	if bump > 0 {
+	if r.RaiseAbove > 0 {
 		floor = r.Revision
 	}
 	if int64(r.Revision) != want.Header.Revision+bump || r.Floor != floor {
@@ -128,7 +128,7 @@ func TestEtcdReleases(t *testing.T) {
 		}
 		run("snapshot", func(t *testing.T, dir string, want *pb.RangeResponse) {
 			to := t.TempDir()
-			_, err := Run(t.Context(), filepath.Join(dir, "snapshot.db"), to, Options{})
+			_, err := Run(t.Context(), filepath.Join(dir, "snapshot.db"), to, Options{KeepRevision: true})
 			check(t, err)
 			checkFixture(t, to, want, 0)
 		})
@@ -138,7 +138,11 @@ func TestEtcdReleases(t *testing.T) {
 			if check(t, err); int64(stale.Revision) >= want.Header.Revision {
 				t.Fatal("the fixture has no writes that are only in the WAL")
 			}
-			c := checkImport(t, im, want, 0).Cluster
+			r := checkImport(t, im, want, 0)
+			if r.RaiseAbove != 0 {
+				t.Error("a directory on which etcd has run counts as a restore")
+			}
+			c := r.Cluster
 			if c.ID != want.Header.ClusterId || uint64(c.Self) != want.Header.MemberId || len(c.Founders) != 1 || c.Founders[0].PeerURLs[0] != "unix://peer:1" {
 				t.Errorf("cluster %+v, want that of %v", c, want.Header)
 			}
@@ -152,6 +156,9 @@ func TestEtcdReleases(t *testing.T) {
 			a, b := checkImport(t, importOf(dir, "restored-a"), want, 0), checkImport(t, importOf(dir, "restored-b"), want, 0)
 			if x, y := a.Cluster, b.Cluster; a.Restored != b.Restored || x.ID != y.ID || x.Self == y.Self || len(x.Founders) != 2 || !reflect.DeepEqual(x.Founders, y.Founders) {
 				t.Errorf("the members disagree: %+v %+v and %+v %+v", a.Restored, x, b.Restored, y)
+			}
+			if a.RaiseAbove != a.Revision {
+				t.Errorf("the cluster would not raise its revision: %+v", a.Origin)
 			}
 			if version != "3.4" {
 				checkImport(t, importOf(dir, "bumped"), want, 50)

@@ -66,7 +66,7 @@ func FuzzSnapshotRecords(f *testing.F) {
 		res, w := &Result{}, newWriter(1, store, store.NewBatch)
 		err = snapfile.ReadTx(tx, func(c *snapfile.Content) error {
 			res.Revision, res.Floor = c.Revision, c.Floor
-			return errors.Join(new(Options).adjust(&res.Restored.Restored), copyDatabase(t.Context(), c, w, Options{}, res))
+			return errors.Join(res.allowForLoss(Options{}, c.Revision), copyDatabase(t.Context(), c, w, Options{}, res))
 		})
 		if err != nil || w.batch.Commit() != nil {
 			return

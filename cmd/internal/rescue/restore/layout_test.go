@@ -59,7 +59,7 @@ func TestSplitKeysAddToABackup(t *testing.T) {
 	ids := map[string]uint64{"c ~g": idOf(released[:])} // as release 0.2 computes it
 	for given, want := range map[string]string{"": "c ~g", "c": "c ~g", "g": "c g", "e": "c e ~g", "c e": "c e ~g", "f": "c f ~g"} {
 		dir := t.TempDir()
-		_, err := Run(t.Context(), source, dir, Options{SplitKeys: keyList(given)})
+		_, err := Run(t.Context(), source, dir, Options{SplitKeys: keyList(given), KeepRevision: true})
 		check(t, err)
 		r, err := Read(dir)
 		check(t, err)

@@ -10,7 +10,6 @@ import (
 
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/extsort"
-	"braid/cmd/internal/rescue/raise"
 	"braid/cmd/internal/rescue/repository"
 	"braid/gateway/auth"
 	"braid/mvcc"
@@ -20,17 +19,10 @@ import (
 // ErrUnknownUsers reports a point whose restore could admit clients that the source refused.
 var ErrUnknownUsers = errors.New("the users at the target are unknown")
 
-// DefaultBump raises a point far above every timeline.
-func DefaultBump(c *repository.Catalog, p repository.Point) int64 {
-	return int64(raise.Rounded(c.Newest(), int64(p.Position)) - p.Revision)
-}
-
-// RunPoint makes a data directory from a point of a continuous backup. Unless Options.KeepRevision is set, it raises
-// the revision by Options.Bump, or else by DefaultBump, and compacts there.
+// RunPoint makes a data directory from a point of a continuous backup. Only with Options.KeepRevision does it restore the
+// history since the full backup.
 func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir string, o Options) (*Result, error) {
-	if !o.KeepRevision {
-		o.Bump, o.Compacted = cmp.Or(o.Bump, DefaultBump(r.Catalog, p)), true
-	}
+	o.Compacted = !o.KeepRevision
 	return run(dir, func() (*Result, error) {
 		b, err := r.OpenFull(ctx, p.Full)
 		if err != nil {
@@ -38,12 +30,12 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 		}
 		return install(dir, o, func(staging string, res *Result) (err error) {
 			res.Revision, res.Floor = p.Revision, p.Full.Revision
-			if err := res.raise(o, r.Newest()); err != nil {
-				return err
-			}
 			// The time tells copies of a repository apart that were continued separately.
 			content := fmt.Sprintf("%s at %d, revision %d, seen %d", b.Checksum, p.Position, p.Revision, p.Time.UnixNano())
 			if err := res.describe(ctx, b, content, o); err != nil {
+				return err
+			}
+			if err := res.allowForLoss(o, r.Newest()); err != nil {
 				return err
 			}
 			m := &merger{ctx: ctx, o: o.stage(0, keysPercent), res: res, full: b, local: res.hold(), total: p.Full.Keys + int64(p.Revision-p.Full.Revision),

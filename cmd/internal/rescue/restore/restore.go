@@ -28,7 +28,6 @@ import (
 
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/rescue/backup"
-	"braid/cmd/internal/rescue/raise"
 	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -38,12 +37,12 @@ import (
 
 // Options are what may be asked for beside the file.
 type Options struct {
-	// Bump is added to the revision, so that it is above all that the lost cluster gave out after the snapshot; Compacted
-	// makes all history below it count as compacted, so that watches begin anew. Etcd's --bump-revision and
-	// --mark-compacted.
+	// By default the cluster raises its revision at its first start, and compacts there. Bump replaces that: it is added
+	// to the revision, and Compacted makes all history below the result count as compacted. They are etcd's
+	// --bump-revision and --mark-compacted.
 	Bump      int64
 	Compacted bool
-	// KeepRevision makes RunPoint keep the point's revision, and the history since its full backup.
+	// KeepRevision says that no write is lost, as in a migration. The revision and the history stay, and leases can be renewed.
 	KeepRevision bool
 	// AcceptUnknownUsers lets RunPoint restore users that may admit more clients than the source did.
 	AcceptUnknownUsers bool
@@ -72,7 +71,9 @@ type Result struct {
 	Warnings []string
 	// Ranges is how many of the ranges between SplitKeys this member received.
 	Ranges int
-	Took   time.Duration
+	// LeasesRetired says that the leases cannot be renewed.
+	LeasesRetired bool
+	Took          time.Duration
 }
 
 // Restored is what a restored directory says of itself besides its keys.
@@ -95,9 +96,12 @@ type Origin struct {
 	Replicas int `json:",omitempty"`
 	// Recovered says that the directory continues a cluster, whose flags are not those of a first start.
 	Recovered bool `json:",omitempty"`
-	// Term is the Raft term from which a recovered or imported cluster continues. It keeps its id, and Patroni
+	// Term is the Raft term from which a restored, recovered or imported cluster continues. It may keep its id, and Patroni
 	// rejects a response whose term is below one that it has seen with that id.
 	Term uint64 `json:",omitempty"`
+	// RaiseAbove, unless 0, makes the cluster raise its revision at its first start. It is the highest revision that the
+	// source is known to have reached, and may differ between members.
+	RaiseAbove mvcc.Revision `json:",omitempty"`
 	// EtcdFingerprint identifies the state of an imported etcd database.
 	EtcdFingerprint string `json:",omitempty"`
 }
@@ -330,45 +334,6 @@ func install(dir string, o Options, build func(staging string, res *Result) erro
 		}
 	}
 	return res, os.Remove(staging)
-}
-
-// revisionMax leaves a new store as many revisions as an etcd ever has, whatever it begins with.
-const revisionMax = mvcc.Revision(1) << 62
-
-// adjust applies Bump and Compacted.
-func (o *Options) adjust(r *pdpb.Restored) error {
-	if bump := mvcc.Revision(o.Bump); bump < 0 || bump > revisionMax-r.Revision {
-		return fmt.Errorf("--bump-revision=%d: the file is at revision %d, and a store may begin at %d at most", bump, r.Revision, revisionMax)
-	}
-	r.Revision += mvcc.Revision(o.Bump)
-	if o.Compacted {
-		r.Floor = r.Revision
-	}
-	return nil
-}
-
-// raise is adjust with warnings. newest is the highest revision that the source is known to have reached.
-func (res *Result) raise(o Options, newest mvcc.Revision) error {
-	from := res.Revision
-	if err := o.adjust(&res.Restored.Restored); err != nil {
-		return err
-	}
-	// Without a compaction, a watch resumes at a revision of the lost cluster and its client keeps that cluster's data.
-	compact := " --mark-compacted"
-	if o.Compacted {
-		compact = ""
-	}
-	switch {
-	case o.Bump == 0:
-	case res.Revision <= newest:
-		res.warn("revision %d is not above %d, which clients may have seen, so their watches would miss changes; pass --bump-revision %d%s",
-			res.Revision, newest, raise.Above(newest)-from, compact)
-	default:
-		// Rounded exceeds the default of an earlier restore of a point.
-		res.warn("%s, pass --bump-revision %d%s, and add %d to the bump for each further one", raise.Unseen,
-			raise.Above(res.Revision, raise.Rounded(newest, 0))-from, compact, raise.Step)
-	}
-	return nil
 }
 
 // markPartial keeps watchers from a part of a revision (W6), unless that is compacted.

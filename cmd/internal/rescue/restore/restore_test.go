@@ -83,7 +83,7 @@ func TestHistory(t *testing.T) {
 		&change{main: 7, kv: mvccpb.KeyValue{Key: []byte("b")}, deleted: true},
 		put(8, 0, "c", 8, 1))
 	dir := filepath.Join(t.TempDir(), "data")
-	o := Options{SkipHash: true, Logger: zap.NewNop()}
+	o := Options{SkipHash: true, KeepRevision: true, Logger: zap.NewNop()}
 	res, err := Run(t.Context(), file, dir, o)
 	if err != nil {
 		t.Fatal(err)
@@ -115,25 +115,30 @@ func TestHistory(t *testing.T) {
 	if _, err := Run(t.Context(), file, dir, o); err == nil || !strings.Contains(err.Error(), "not empty") {
 		t.Errorf("into a directory that has something: %v", err)
 	}
-	o.Bump, o.Compacted = 100, true
+	o.KeepRevision, o.Bump, o.Compacted = false, 100, true
 	if res, err := Run(t.Context(), file, filepath.Join(t.TempDir(), "bumped"), o); err != nil || res.Revision != 108 || res.Floor != 108 {
 		t.Errorf("with a higher revision: %+v, %v", res, err)
 	}
 }
 
-// Following the advice to raise the revision further must also make watchers list again.
-func TestBumpAdviceCompacts(t *testing.T) {
+func TestOnlyAnUnsafeBumpWarns(t *testing.T) {
 	const from = 8
-	for _, newest := range []mvcc.Revision{from, from + 200} { // below and above the bumped revision
-		for _, compacted := range []bool{false, true} {
-			var res Result
-			res.Revision = from
-			if err := res.raise(Options{Bump: 100, Compacted: compacted}, newest); err != nil {
-				t.Fatal(err)
-			}
-			if len(res.Warnings) != 1 || strings.Contains(res.Warnings[0], "--mark-compacted") == compacted {
-				t.Errorf("newest %d, compacted %t: got %q, want one warning that names --mark-compacted unless it was given", newest, compacted, res.Warnings)
-			}
+	for _, tt := range []struct {
+		o      Options
+		newest mvcc.Revision
+		want   string
+	}{
+		{Options{}, from + 200, ""},
+		{Options{KeepRevision: true}, from + 200, ""},
+		{Options{Bump: 100, Compacted: true}, from, ""},
+		{Options{Bump: 100}, from, "add --mark-compacted"},
+		{Options{Bump: 100, Compacted: true}, from + 200, "is not above 208"},
+	} {
+		var res Result
+		res.Revision = from
+		check(t, res.allowForLoss(tt.o, tt.newest))
+		if got := strings.Join(res.Warnings, "; "); !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
+			t.Errorf("%+v with revisions through %d: got %q, want %q", tt.o, tt.newest, got, tt.want)
 		}
 	}
 }

@@ -45,6 +45,8 @@ type Writer struct {
 	// unknown counts the leases that got UnknownLeaseTTL, and unknownIDs names the first.
 	unknown    int64
 	unknownIDs []string
+	// retire makes the leases run out.
+	retire bool
 }
 
 func newWriter(id uint64, store mvcc.Store, newBatch func() mvcc.Batch) *Writer {
@@ -99,6 +101,7 @@ func (o Options) stage(from, to int64) Options {
 // runWriter commits what fill writes, and closes w.
 func (res *Result) runWriter(w *Writer, fill func(*Writer) error) (err error) {
 	defer func() { err = errors.Join(err, w.batch.Close()) }()
+	w.retire = res.LeasesRetired
 	if err := fill(w); err != nil {
 		return err
 	}
@@ -207,6 +210,9 @@ func (w *Writer) putLease(id int64, rec regionpb.LeaseRecord) error {
 		if w.unknown++; w.unknown <= unknownShown {
 			w.unknownIDs = append(w.unknownIDs, fmt.Sprintf("%016x", uint64(id)))
 		}
+	}
+	if w.retire {
+		rec.Retire()
 	}
 	rec.Grant = max(w.id^uint64(id), 1) // the same on all members (L7)
 	value := rec.Append(nil)

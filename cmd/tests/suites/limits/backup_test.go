@@ -73,7 +73,7 @@ func TestBackup(t *testing.T) {
 	runMeasured(t, "verification", "backup", dir, "--verify")
 	restored := newCluster(t, *backupRestoreNodes, replicas)
 	for _, n := range restored.Nodes {
-		runMeasured(t, "restore of "+n.Name, "restore", dir, "--data-dir="+n.DataDir(), "--name="+n.Name, replicas,
+		runMeasured(t, "restore of "+n.Name, "restore", dir, "--keep-revision", "--data-dir="+n.DataDir(), "--name="+n.Name, replicas,
 			"--initial-cluster="+n.InitialCluster, "--initial-cluster-token=restored", "--initial-advertise-peer-urls="+n.PeerURL())
 	}
 	began := time.Now()

@@ -53,12 +53,12 @@ func TestLastRevisionIsWholeOrCompacted(t *testing.T) {
 		source.put("a", "1")
 		tc.Value(source.client.Txn(source.T.Context()).Then(clientv3.OpDelete("a"), clientv3.OpPut("b", "2")).Commit())(source.T)
 	}, func(t *testing.T, r *repository, released bool) {
-		c := r.restore()
+		c := r.restore("--keep-revision")
 		c.expect("b=2")
 		// A copy of the copy must not pass for whole.
 		second := newRepository(t)
 		second.run("backup", "--endpoints", c.Endpoints()[0])
-		for _, c := range []*cluster{c, second.restore()} {
+		for _, c := range []*cluster{c, second.restore("--keep-revision")} {
 			got := c.firstResponse(rev)
 			if whole := got == "[DELETE a PUT b]" || got == "[PUT b DELETE a]"; !released && !whole || released && got != "compacted at 4" || c.revision() != rev {
 				t.Errorf("a watch from revision %d got %s, and the cluster is at %d", rev, got, c.revision())

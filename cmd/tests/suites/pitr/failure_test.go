@@ -146,7 +146,7 @@ func TestCopiesThatDivergedRestoreDifferentStores(t *testing.T) {
 	start := source.put("k", "start")
 	r.backup(source).await(start).stop()
 	tc.Must(t, os.CopyFS(other.location, os.DirFS(r.location)))
-	var identities []string
+	var identities []uint64
 	for _, r := range []*repository{r, other} {
 		source.wipe()
 		r.run("restore", "--keep-revision", "--data-dir", source.Nodes[0].DataDir())
@@ -154,10 +154,10 @@ func TestCopiesThatDivergedRestoreDifferentStores(t *testing.T) {
 		r.backup(source).await(source.put("k", "last")).stop()
 		dir := filepath.Join(t.TempDir(), "data")
 		r.run("restore", toRevision(start+1), "--data-dir", dir)
-		identities = append(identities, string(tc.Value(os.ReadFile(filepath.Join(dir, "restored.json")))(t)))
+		identities = append(identities, tc.Parse[struct{ ID uint64 }](t, string(tc.Value(os.ReadFile(filepath.Join(dir, "restored.json")))(t))).ID)
 	}
 	if identities[0] == identities[1] {
-		t.Errorf("members with different keys would accept each other: %s", identities[0])
+		t.Errorf("members with different keys would accept each other: %x", identities[0])
 	}
 }
 

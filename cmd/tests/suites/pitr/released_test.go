@@ -149,7 +149,7 @@ func eachReleasedCopy(t *testing.T, first int, kinds []string, prepare func(sour
 			copies := map[string]string{"snapshot": source.snapshot().location, "backup": oneOff.location, "repository": log.location}
 			source.stop()
 			for _, kind := range kinds {
-				t.Run(kind, func(t *testing.T) { test(t, (&repository{t: t, location: copies[kind]}).restore()) })
+				t.Run(kind, func(t *testing.T) { test(t, (&repository{t: t, location: copies[kind]}).restore("--keep-revision")) })
 			}
 		})
 	}
@@ -174,7 +174,6 @@ func TestReleasedLimits(t *testing.T) {
 	})
 }
 
-// The restore of a repository is compacted, so it has no last revision to watch.
 func TestReleasedLastRevisionIsWhole(t *testing.T) {
 	eachReleasedCopy(t, firstWithWholeRevisions, []string{"snapshot", "backup"}, func(source *cluster) {
 		tc.Value(source.client.Txn(source.T.Context()).Then(clientv3.OpDelete("a"), clientv3.OpPut("b", "2")).Commit())(source.T)

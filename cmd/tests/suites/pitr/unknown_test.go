@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -185,29 +184,24 @@ func TestLeaseIsGrantedAgain(t *testing.T) {
 	}
 }
 
-func TestRaisesWarnWithTheNumberToUse(t *testing.T) {
+// The repository knows nothing of the first restore.
+func TestSecondRestoreIsAboveTheFirst(t *testing.T) {
 	t.Parallel()
 	source, r := newBraid(t, 1).start(), newRepository(t)
 	early := source.put("k", "1")
 	r.backup(source).await(early).await(source.put("k", "2")).stop()
 	first := r.restore()
-	// follow restores again with what a warning advises, and expects more than the first restore has reached.
-	follow := func(warning string, args ...string) {
-		t.Helper()
-		args = append(args, toRevision(early), "--timeline=1")
-		out := r.run("restore", append(args, "--data-dir", filepath.Join(t.TempDir(), "data"))...)
-		advice := regexp.MustCompile(`warning: .*` + warning + `.* pass (--bump-revision \d+)`).FindStringSubmatch(out)
-		if advice == nil {
-			t.Fatalf("the restore printed %q", out)
-		}
-		c := r.restore(append(args, strings.Fields(advice[1])...)...)
-		defer c.wipe()
-		if got, seen := c.revision(), first.revision(); got <= seen {
-			t.Errorf("restored revision %d, and clients have seen %d", got, seen)
-		}
+	seen := first.put("k", "3")
+	second := newBraid(t, 1)
+	if out := r.run("restore", toRevision(early), "--data-dir", second.Nodes[0].DataDir()); strings.Contains(out, "they may have seen") {
+		t.Errorf("the restore printed %q", out)
 	}
-	first.put("k", "3")
-	follow("another restore")
-	r.backup(first, "--new-timeline").await(first.revision()).stop()
-	follow(fmt.Sprint("is not above ", first.revision()), "--bump-revision=1000000000", "--mark-compacted")
+	if got := second.start().revision(); got <= seen {
+		t.Errorf("restored revision %d, and clients have seen %d", got, seen)
+	}
+	r.backup(first, "--new-timeline").await(seen).stop()
+	out := r.run("restore", toRevision(early), "--timeline=1", "--bump-revision=1000000000", "--data-dir", filepath.Join(t.TempDir(), "data"))
+	if !strings.Contains(out, fmt.Sprint("is not above ", seen)) {
+		t.Errorf("a restore with too small a bump printed %q", out)
+	}
 }

@@ -16,9 +16,10 @@ const writeInterval = 100 * time.Millisecond
 // startLoad writes to every part and across parts, watches them, and keeps a lease alive in each. It uses only the
 // given nodes, and leaves the timeout of writes to the server.
 func (c *cluster) startLoad(nodes []*proc.Node) *tc.Load {
+	const ttl = 3600 // after a loss, the leases must last without renewals until their keys are verified
 	l := c.NewLoad()
 	for i, p := range c.parts {
-		l.KeepAlive(c.Client(nodes[i%len(nodes)]), c.grant(p.leaseID(0), tc.LeaseTTL))
+		l.KeepAlive(c.Client(nodes[i%len(nodes)]), c.grant(p.leaseID(0), ttl))
 	}
 	l.Base = c.put(c.parts[0].key("base"), "")
 

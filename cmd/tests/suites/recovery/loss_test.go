@@ -115,19 +115,27 @@ func TestLoss(t *testing.T) {
 			fmt.Sprintf(`region\(s\) %d, %d; .*--accept-loss; nothing was changed`, ids[3].ID, ids[4].ID))
 		c.recover(lost, "--yes", fmt.Sprintf("--accept-loss=%d", ids[3].ID)).Fails(fmt.Sprintf(`region\(s\) %d; `, ids[4].ID))
 		c.recover(lost, "--accept-loss").AwaitOutput(prompt).Type("no").Fails("not confirmed")
-		c.recover(lost, "--yes", "--accept-loss", "--dry-run").Succeeds("Dry run", "Restart every client that holds a lock")
+		c.recover(lost, "--yes", "--accept-loss", "--dry-run").Succeeds("Dry run", "leases can no longer be renewed")
 		refused := tc.Parse[report](t, c.recover(lost, "--yes", "-o", "json").Fails())
 		if checkReport(refused); refused.Recovered {
 			t.Error("a refused recovery is reported as done")
 		}
 	})
 
-	r := tc.Parse[report](t, c.recover(lost, "--yes", "--accept-loss", "-o", "json").Succeeds(`(?s)Recovered 3 .*Restart every client that holds a lock`, `"warnings":\s*\[\s*"Restart every`))
+	r := tc.Parse[report](t, c.recover(lost, "--yes", "--accept-loss", "-o", "json").Succeeds(`(?s)Recovered 3 .*leases can no longer be renewed`, `"warnings":\s*\[\s*"Existing leases`))
 	if checkReport(r); !r.Recovered || r.CompactRevision != lastLost+2 {
 		t.Fatalf("want a recovery at revision %d: %+v", lastLost+2, r)
 	}
 	if _, err := c.KV().Get(bounds.Context(t), healthy.key(""), clientv3.WithRev(lastLost)); !errors.Is(err, rpctypes.ErrCompacted) {
 		t.Errorf("reading from before the recovery: %v", err)
+	}
+
+	// L16.
+	fresh := grant(behind)
+	for _, id := range []clientv3.LeaseID{inHealthy, inWhole, lostSpan} {
+		if _, err := c.KV().KeepAliveOnce(bounds.Context(t), id); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+			t.Errorf("renewing lease %x from before the loss: %v", id, err)
+		}
 	}
 
 	// U9.
@@ -146,10 +154,7 @@ func TestLoss(t *testing.T) {
 			}
 		}
 	}
-	for _, id := range []clientv3.LeaseID{inHealthy, inWhole, lostSpan} {
-		_, err := c.KV().KeepAliveOnce(bounds.Context(t), id)
-		tc.Must(t, err)
-	}
+	tc.Value(c.KV().KeepAliveOnce(bounds.Context(t), fresh))(t)
 	revoke(lostSpan)
 	delete(want, other.key("early span"))
 	delete(want, healthy.key("late span"))

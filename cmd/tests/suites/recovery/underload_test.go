@@ -1,11 +1,14 @@
 package recovery
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/target"
@@ -72,11 +75,17 @@ func recoverUnderLoad(t *testing.T, first int, holdBack bool) {
 	timed("elections", func() { l.AwaitWrites("after the elections", 1, unaffected) })
 	elected := time.Now()
 
+	l.MayBeRetired.Store(true)
 	var r report
 	took := timed("from the command until every region is writable", func() {
 		r = tc.Parse[report](t, c.recover(lost, "--yes", "--accept-loss", "-o", "json").Succeeds())
 		l.AwaitWrites("after the recovery", 1, l.Writers)
 	})
+	for _, id := range l.Leases {
+		if _, err := c.KV().KeepAliveOnce(bounds.Context(t), id); r.Loss && !errors.Is(err, rpctypes.ErrLeaseNotFound) || !r.Loss && err != nil {
+			t.Errorf("renewing lease %x after a recovery with loss=%t: %v", id, r.Loss, err)
+		}
+	}
 	if *maxRecovery > 0 && took > *maxRecovery {
 		target.Miss(t, "the recovery took %s, more than %s", took, *maxRecovery)
 	}

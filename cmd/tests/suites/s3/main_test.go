@@ -157,7 +157,7 @@ func (s *site) restores(args ...string) {
 	t.Helper()
 	c := tc.New(t, bounds, bin, 1)
 	defer c.Wipe(c.Nodes...)
-	s.start("restore", append(args, "--data-dir="+c.Nodes[0].DataDir())...).Succeeds()
+	s.start("restore", append(args, "--keep-revision", "--data-dir="+c.Nodes[0].DataDir())...).Succeeds()
 	restored, original := c.StartAll().KV(), c.Dial(source)
 	for key := "\x00"; ; {
 		want, err := original.Get(t.Context(), key, clientv3.WithFromKey(), clientv3.WithLimit(64))

@@ -25,7 +25,7 @@ func TestForce(t *testing.T) {
 	source.put("a", "", withLease(source, 10_000))
 	s := startStandby(source, 1, "--standby-of="+link.url())
 	source.put("b", "", withLease(source, 10_000))
-	source.grant(10_000) // only a listing finds a lease without keys, and with it the TTL of the one before
+	lease := source.grant(10_000) // only a listing finds a lease without keys, and with it the TTL of the one before
 	want := source.record()
 	s.checkEqual(want)
 	s.promote("--force").Fails("source is running")
@@ -62,6 +62,10 @@ func TestForce(t *testing.T) {
 	got := s.record()
 	tc.Must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision))
 	tc.Must(t, randomhistory.DiffLeasesAndAuth(want, got))
+	if _, err := s.KV().KeepAliveOnce(bounds.Context(t), lease); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		t.Errorf("renewing a lease of the lost source: %v", err)
+	}
+	tc.Value(s.KV().KeepAliveOnce(bounds.Context(t), s.grant(10_000)))(t)
 	if rev := s.put("/new", ""); rev <= lost {
 		t.Errorf("a new write has revision %d, and clients have seen %d", rev, lost)
 	}
@@ -162,7 +166,7 @@ func followRestored(t *testing.T, p program, lost, others []string) (*standby, r
 	source.KillNodes(n)
 	tc.Must(t, os.RemoveAll(n.DataDir()))
 	if p.name == braid.name {
-		bounds.Run(t, tc.Braid(t), "restore", snapshot, "--data-dir="+n.DataDir(), "--name="+n.Name, "--initial-cluster="+n.InitialCluster).Succeeds()
+		bounds.Run(t, tc.Braid(t), "restore", snapshot, "--keep-revision", "--data-dir="+n.DataDir(), "--name="+n.Name, "--initial-cluster="+n.InitialCluster).Succeeds()
 	} else {
 		tc.Must(t, etcdutl.NewV3(zap.NewNop()).Restore(etcdutl.RestoreConfig{
 			SnapshotPath: snapshot, Name: n.Name, OutputDataDir: n.DataDir(), OutputWALDir: filepath.Join(n.DataDir(), "member", "wal"),
