@@ -276,7 +276,7 @@ func TestRestorePrefix(t *testing.T) {
 	}
 	expect(want)
 
-	run(other, exitOK, "restored and verified", "--yes --accept-other-cluster")
+	run(other, exitOK, "restored and verified", "--yes --accept-other-cluster --accept-lower-revision")
 	if inside, outside := other.state(); inside != want || outside != "" {
 		t.Errorf("the other cluster has\n%s%s", inside, outside)
 	}
@@ -327,5 +327,5 @@ func TestRestorePrefix(t *testing.T) {
 	other.ok(other.AuthEnable(ctx))
 	run(other, exitError, "pass --user", "--yes --accept-other-cluster")
 	run(other, exitError, "needs the root role", "--yes --accept-other-cluster --user a:secret")
-	run(other, exitOK, "0 to create, 0 to update, 1 to delete", "--yes --accept-other-cluster --user root:secret")
+	run(other, exitOK, "0 to create, 0 to update, 1 to delete", "--yes --accept-other-cluster --accept-lower-revision --user root:secret")
 }

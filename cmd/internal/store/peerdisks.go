@@ -46,8 +46,16 @@ func (d *Disk) serveStatus(_ raftid.StoreID, claim *spaceclaim.Request, reply fu
 	s := d.cfg.Space.Status()
 	reply(&adminpb.StoreDisk{
 		LogicalBytes: uint64(max(d.cfg.Engine.LogicalBytes(), 0)), PhysicalBytes: uint64(s.Physical), AvailableBytes: uint64(s.Available),
-		Slow: d.slow(),
+		Slow: d.slow(), RoomBytes: new(d.room()),
 	}, nil)
+}
+
+func (d *Disk) room() uint64 {
+	room := min(d.GrowthBytes(), 1<<62) // it may be infinite
+	if d.cfg.QuotaBytes > 0 {
+		room = min(room, float64(d.cfg.QuotaBytes-d.DBSize()))
+	}
+	return uint64(max(room, 0))
 }
 
 func (d *Disk) slow() bool { return d.cfg.Stalls.Slow(time.Since(d.origin)) }

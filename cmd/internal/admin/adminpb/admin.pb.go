@@ -1844,8 +1844,10 @@ type StoreDisk struct {
 	PhysicalBytes  uint64                 `protobuf:"varint,2,opt,name=physical_bytes,json=physicalBytes,proto3" json:"physical_bytes,omitempty"` // the files of the WAL and the engine
 	AvailableBytes uint64                 `protobuf:"varint,3,opt,name=available_bytes,json=availableBytes,proto3" json:"available_bytes,omitempty"`
 	Slow           bool                   `protobuf:"varint,4,opt,name=slow,proto3" json:"slow,omitempty"` // a recent write took over a second
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The logical bytes that still fit above the headroom and below the quota; unset by releases through 0.8.
+	RoomBytes     *uint64 `protobuf:"varint,5,opt,name=room_bytes,json=roomBytes,proto3,oneof" json:"room_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoreDisk) Reset() {
@@ -1904,6 +1906,13 @@ func (x *StoreDisk) GetSlow() bool {
 		return x.Slow
 	}
 	return false
+}
+
+func (x *StoreDisk) GetRoomBytes() uint64 {
+	if x != nil && x.RoomBytes != nil {
+		return *x.RoomBytes
+	}
+	return 0
 }
 
 type MoveStatus struct {
@@ -2211,12 +2220,15 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x04disk\x18\t \x01(\v2\x19.braid.admin.v1.StoreDiskR\x04disk\x123\n" +
 	"\bincoming\x18\n" +
 	" \x01(\v2\x17.braid.admin.v1.BacklogR\bincoming\x12\x14\n" +
-	"\x05unfit\x18\v \x01(\bR\x05unfit\"\x94\x01\n" +
+	"\x05unfit\x18\v \x01(\bR\x05unfit\"\xc7\x01\n" +
 	"\tStoreDisk\x12#\n" +
 	"\rlogical_bytes\x18\x01 \x01(\x04R\flogicalBytes\x12%\n" +
 	"\x0ephysical_bytes\x18\x02 \x01(\x04R\rphysicalBytes\x12'\n" +
 	"\x0favailable_bytes\x18\x03 \x01(\x04R\x0eavailableBytes\x12\x12\n" +
-	"\x04slow\x18\x04 \x01(\bR\x04slow\"\xad\x01\n" +
+	"\x04slow\x18\x04 \x01(\bR\x04slow\x12\"\n" +
+	"\n" +
+	"room_bytes\x18\x05 \x01(\x04H\x00R\troomBytes\x88\x01\x01B\r\n" +
+	"\v_room_bytes\"\xad\x01\n" +
 	"\n" +
 	"MoveStatus\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x1d\n" +
@@ -2372,6 +2384,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_init() {
 		return
 	}
 	file_cmd_internal_admin_adminpb_scheduler_proto_init()
+	file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

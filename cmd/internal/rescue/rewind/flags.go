@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	ownFlags    = []string{"prefix", "dry-run", "yes", "accept-other-cluster", "include-siblings"}
+	ownFlags    = []string{"prefix", "dry-run", "yes", "accept-other-cluster", "accept-lower-revision", "include-siblings"}
 	targetFlags = []string{"to-time", "to-revision", "to-position"}
 	// sharedFlags apply to both kinds of restore, like the targets and the flags for S3.
 	sharedFlags = []string{"timeline", "from-full", "identity-file", "write-out", "w"}
@@ -25,6 +25,7 @@ func (o *Options) Register(cmd *cobra.Command) {
 	f.BoolVar(&o.Yes, "yes", false, "with --prefix: do not ask for confirmation")
 	f.BoolVar(&o.IncludeSiblings, "include-siblings", false, "with a --prefix such as /tenants/a: also restore /tenants/ab/")
 	f.BoolVar(&o.AcceptOtherCluster, "accept-other-cluster", false, "with --prefix: accept a target that was backed up from another cluster")
+	f.BoolVar(&o.AcceptLowerRevision, "accept-lower-revision", false, "with --prefix: accept a cluster at a lower revision than the backup, because all of the prefix's clients restart")
 }
 
 // Check refuses a mixture of those flags and the ones that make a data directory.

@@ -9,10 +9,13 @@ import (
 	"strconv"
 	"strings"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/rescue/extsort"
 	"braid/mvcc"
+	"braid/pd/pdpb"
 )
 
 // A plan names about a screen of single keys, and more directories, because each may be a tenant.
@@ -68,19 +71,31 @@ type plan struct {
 type plannedChange struct {
 	read  int64
 	grows bool
+	// size is that of the new version, which may be a tombstone.
+	size int64
+	// putBytes is the size of the request without its lease, or 0 for a deletion.
+	putBytes int
+	lease    int64
 }
 
-func (c plannedChange) encode() []byte {
-	n := uint64(c.read) << 1
-	if c.grows {
-		n |= 1
+func newPlannedChange(c change) plannedChange {
+	p := plannedChange{read: c.read, grows: c.growth > 0, size: logicalSize(c.key, c.value), lease: c.lease}
+	if c.verb != verbDelete {
+		p.putBytes = proto.Size(&pb.PutRequest{Key: c.key, Value: c.value})
 	}
-	return binary.BigEndian.AppendUint64(nil, n)
+	return p
+}
+
+func (c plannedChange) encode() (b []byte) {
+	for _, n := range [...]int64{c.read, c.size, int64(c.putBytes), c.lease} {
+		b = binary.AppendVarint(b, n)
+	}
+	return pdpb.AppendBool(b, c.grows)
 }
 
 func decodePlannedChange(data []byte) plannedChange {
-	n := binary.BigEndian.Uint64(data)
-	return plannedChange{read: int64(n >> 1), grows: n&1 != 0}
+	d := pdpb.NewDec(data)
+	return plannedChange{read: d.Varint(), size: d.Varint(), putBytes: int(d.Varint()), lease: d.Varint(), grows: d.Bool()}
 }
 
 // count adds a change. They come in key order, so those of a child are adjacent.
@@ -126,7 +141,7 @@ func (j *job) makePlan(ctx context.Context, p *plan) error {
 	}
 	return j.pass(ctx, "comparing", selects, func(ctx context.Context, _ *grpc.ClientConn, batch []change) error {
 		for _, c := range batch {
-			if err := p.changes.Add(ctx, c.key, plannedChange{c.read, c.growth > 0}.encode()); err != nil {
+			if err := p.changes.Add(ctx, c.key, newPlannedChange(c).encode()); err != nil {
 				return err
 			}
 		}

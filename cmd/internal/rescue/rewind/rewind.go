@@ -22,14 +22,14 @@ import (
 
 // Options say what to restore. Out receives the plan, and Log the progress and the question that Confirm waits for.
 type Options struct {
-	Prefix                          string
-	Target                          repository.Target
-	DryRun, Yes, AcceptOtherCluster bool
-	IncludeSiblings                 bool
-	ListQuotas                      func(context.Context, *grpc.ClientConn) (Quotas, error)
-	Out, Log                        io.Writer
-	Confirm                         func() bool
-	Progress                        func(log io.Writer, step string) (report func(done, total int64), finish func())
+	Prefix                               string
+	Target                               repository.Target
+	DryRun, Yes, AcceptOtherCluster      bool
+	IncludeSiblings, AcceptLowerRevision bool
+	ListQuotas                           func(context.Context, *grpc.ClientConn) (Quotas, error)
+	Out, Log                             io.Writer
+	Confirm                              func() bool
+	Progress                             func(log io.Writer, step string) (report func(done, total int64), finish func())
 }
 
 // Result names the target, and counts the differences that were found before the first write.
@@ -52,7 +52,8 @@ func Run(ctx context.Context, r *repository.Reader, cluster *changes.Source, o O
 	if err != nil {
 		return res, err
 	}
-	if _, err := cluster.Head(ctx); err != nil { // logs in, and learns the cluster's id
+	head, err := cluster.Head(ctx) // logs in, and learns the cluster's id
+	if err != nil {
 		return res, err
 	}
 	origin := r.Logs[slices.IndexFunc(r.Logs, func(l repository.Log) bool { return l.Timeline == p.Timeline })].Cluster
@@ -80,6 +81,9 @@ func Run(ctx context.Context, r *repository.Reader, cluster *changes.Source, o O
 	if plan.newest > r.Newest() {
 		fmt.Fprintf(o.Out, "warning: the repository ends at revision %d, and lacks some of the values that the restore overwrites\n", r.Newest())
 	}
+	if err := o.checkRevision(head, r.Catalog, p); err != nil {
+		return res, err
+	}
 	if err := j.approve(ctx, plan); err != nil {
 		return res, fmt.Errorf("%w; nothing was changed", err)
 	}
@@ -88,6 +92,22 @@ func Run(ctx context.Context, r *repository.Reader, cluster *changes.Source, o O
 	}
 	err = j.execute(ctx, plan, &res)
 	return res, err
+}
+
+// checkRevision refuses a cluster that is behind the target's timeline (J16). Only a compaction would end the watches that
+// the prefix's clients resume at its future revisions, and that would end other tenants' watches too.
+func (o *Options) checkRevision(head mvcc.Revision, c *repository.Catalog, p repository.Point) error {
+	seen := p.Revision
+	for _, l := range c.Logs {
+		if l.Timeline == p.Timeline {
+			seen = max(seen, l.Tip.Cursor.Revision)
+		}
+	}
+	if head >= seen || o.AcceptLowerRevision {
+		return nil
+	}
+	return fmt.Errorf("the cluster is at revision %d, and the prefix's clients may have seen revision %d, so their watches would miss changes without an error; "+
+		"restart all of them, so that they forget their revisions, and pass --accept-lower-revision; nothing was changed", head, seen)
 }
 
 func newJob(o Options, cluster *changes.Source, p repository.Point, sameHistory bool) *job {
@@ -122,7 +142,7 @@ func (j *job) approve(ctx context.Context, p *plan) error {
 	return j.checkCluster(ctx, p) // the question may have waited for long
 }
 
-// checkCluster checks a plan against the cluster's space and leases as they are now.
+// checkCluster checks a plan against the cluster's space, leases and request limit as they are now.
 func (j *job) checkCluster(ctx context.Context, p *plan) error {
 	if err := j.checkSpace(ctx, p); err != nil {
 		return err
@@ -132,7 +152,7 @@ func (j *job) checkCluster(ctx context.Context, p *plan) error {
 	if err := j.leases.check(ctx, j.cluster, p.leases, report); err != nil {
 		return fmt.Errorf("failed to check the leases: %w", err)
 	}
-	return nil
+	return j.checkRequestSize(ctx, p) // the leases' ids count
 }
 
 // execute carries out a plan, and completes its result.

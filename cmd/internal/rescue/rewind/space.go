@@ -75,7 +75,7 @@ func (j *job) checkSpace(ctx context.Context, p *plan) error {
 	if len(excesses) > 0 {
 		return fmt.Errorf("%s; raise the quota with braid limit set", strings.Join(excesses, "; "))
 	}
-	return nil
+	return j.checkRoom(ctx, p)
 }
 
 // sizesAfter returns the final size under each quota where the plan adds or grows a key. Space is freed first, so no
