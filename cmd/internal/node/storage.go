@@ -74,7 +74,7 @@ func snapshotDir(cfg *config.Config) string { return filepath.Join(cfg.DataDir, 
 
 // openStorage recovers the log and the state engine.
 func (n *Node) openStorage(ctx context.Context) (err error) {
-	disk := diskspace.Config{Dir: n.cfg.DataDir, Headroom: max(n.cfg.DiskHeadroomBytes, 0), Usage: n.tuning.diskUsage, Logger: n.log}
+	disk := diskspace.Config{Dir: n.cfg.DataDir, Locate: n.dataDir.Locate, Headroom: max(n.cfg.DiskHeadroomBytes, 0), Usage: n.tuning.diskUsage, Logger: n.log}
 	if n.space, err = store.OpenSpace(disk, n.tuning.segmentBytes); err != nil {
 		return err
 	}

@@ -150,7 +150,7 @@ func UpdateIdentity(dir *dirhandle.Dir, id Identity) error {
 	if err != nil {
 		return err
 	}
-	return WithReserve(dir.Path(), func() error { return replaceIf(dir, path, data, stillExists) })
+	return WithReserve(dir.Locate(dir.Path()), func() error { return replaceIf(dir, path, data, stillExists) })
 }
 
 // FindMissingIdentity returns the path of a running member's identity if it was deleted, or "".

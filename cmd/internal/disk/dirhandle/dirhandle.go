@@ -4,6 +4,7 @@ package dirhandle
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -31,6 +32,16 @@ func Open(path string) (*Dir, error) {
 
 // Path returns where the directory was when it was opened.
 func (d *Dir) Path() string { return d.root.Name() }
+
+// Locate returns where a path in the directory is now, for calls that need a path and store no data. It returns the
+// path unchanged on a system without /proc.
+func (d *Dir) Locate(path string) string {
+	now, err := os.Readlink(fmt.Sprint("/proc/self/fd/", d.self.Fd()))
+	if err != nil {
+		return path
+	}
+	return filepath.Join(now, d.relative(path))
+}
 
 // Close leaves the files open that were opened through d.
 func (d *Dir) Close() error { return errors.Join(d.self.Close(), d.root.Close()) }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -35,6 +36,8 @@ const (
 // Config describes the file system of one directory.
 type Config struct {
 	Dir string
+	// Locate returns where Dir is now, since it may be moved. Nil leaves it where it was.
+	Locate func(dir string) string
 	// Headroom replaces the default, unless it is zero.
 	Headroom int64
 	// Usage measures the file system; nil asks the operating system.
@@ -69,6 +72,9 @@ type Guard struct {
 func New(cfg Config) (*Guard, error) {
 	if cfg.Usage == nil {
 		cfg.Usage = newFileSystem().usage
+	}
+	if cfg.Locate == nil {
+		cfg.Locate = filepath.Clean
 	}
 	g := &Guard{cfg: cfg, wake: make(chan struct{}, 1), warned: map[string]time.Time{}}
 	if err := g.sample(); err != nil {
@@ -120,6 +126,8 @@ func Separate(a, b string) bool {
 	return syscall.Stat(a, &x) == nil && syscall.Stat(b, &y) == nil && x.Dev != y.Dev
 }
 
+func (g *Guard) dir() string { return g.cfg.Locate(g.cfg.Dir) }
+
 // Status returns the last sample without blocking.
 func (g *Guard) Status() Status { return *g.status.Load() }
 
@@ -132,8 +140,8 @@ func (g *Guard) Sample() Status {
 }
 
 func (g *Guard) sample() error {
-	usage, err := g.cfg.Usage(g.cfg.Dir)
-	reserve, reserveErr := datadir.ReserveBytes(g.cfg.Dir)
+	usage, err := g.cfg.Usage(g.dir())
+	reserve, reserveErr := datadir.ReserveBytes(g.dir())
 	if err = errors.Join(err, reserveErr); err != nil {
 		return fmt.Errorf("failed to read the disk usage of %s: %w", g.cfg.Dir, err)
 	}
@@ -226,11 +234,11 @@ func (g *Guard) Maintain(wal, engine int64) {
 	seen := g.lastReserve
 	g.mu.Unlock()
 	// Whoever deleted the reserve may be emptying the directory, as kubeadm reset does, and needs it to stay empty.
-	if s.Reserve == 0 && !seen.IsZero() && (time.Since(seen) < refillAfter || datadir.IsEmpty(g.cfg.Dir)) {
+	if s.Reserve == 0 && !seen.IsZero() && (time.Since(seen) < refillAfter || datadir.IsEmpty(g.dir())) {
 		return
 	}
 	if size := s.nextReserve(target); size != s.Reserve && !inUse {
-		if err := datadir.SetReserve(g.cfg.Dir, size); err != nil {
+		if err := datadir.SetReserve(g.dir(), size); err != nil {
 			g.warn("failed to resize the disk reserve", err)
 		}
 		g.stamp(&g.lastReserve) // the file counts even where it reserves nothing, as on ZFS
@@ -248,7 +256,7 @@ func (g *Guard) Await(bytes int64) bool {
 		return g.wait("disk is out of inodes; writes wait until files are deleted from its file system", nil)
 	}
 	g.stamp(&g.lastFull)
-	released, err := datadir.ReleaseReserve(g.cfg.Dir, bytes)
+	released, err := datadir.ReleaseReserve(g.dir(), bytes)
 	g.Sample()
 	if !released {
 		return g.wait("disk is full and the reserve is used up; writes wait until space is freed", err)

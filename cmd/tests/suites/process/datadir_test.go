@@ -61,6 +61,9 @@ func TestRestoreIntoPathOfRunningMember(t *testing.T) {
 	}
 	etcdctl(t, n, "put", "k", "written after the move")
 	c.StopNodes(n)
+	if _, err := os.Stat(filepath.Join(n.DataDir(), "braid.reserve")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the old member has put its reserve into the restored directory: %v", err)
+	}
 
 	c.StartNodes(n)
 	checkValue(t, n, "k", "saved")
