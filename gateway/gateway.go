@@ -245,7 +245,7 @@ type Server struct {
 	rater   Rater // Config.Limiter, if it is one
 	denied  denied.Cache
 	metrics *metrics
-	pages   http.Handler // metrics and health, for anyone
+	pages   http.Handler // metrics and health
 
 	requests atomic.Int64 // for Served
 

@@ -38,16 +38,17 @@ import (
 func (s *Server) buildHTTP() error {
 	mux := http.NewServeMux()
 	s.routes = mux
-	s.pages = s.buildPages(s.cfg.KeyedMetrics.ForAnyone)
-	rootPages := s.buildPages(s.cfg.KeyedMetrics.ForRoot)
+	keyed := s.cfg.KeyedMetrics
+	anyone, root := s.buildPages(keyed.ForAnyone), s.buildPages(keyed.ForRoot)
+	s.pages = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/metrics" && (r.TLS != nil || !keyed.NeedTLS) && s.isRoot(r) {
+			root.ServeHTTP(w, r)
+		} else {
+			anyone.ServeHTTP(w, r)
+		}
+	})
 	for _, path := range probePaths {
-		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
-			if path == "/metrics" && s.isRoot(r) {
-				rootPages.ServeHTTP(w, r)
-			} else {
-				s.pages.ServeHTTP(w, r)
-			}
-		})
+		mux.Handle(path, s.pages)
 	}
 	mux.HandleFunc("/version", s.serveVersion)
 	mux.HandleFunc("/debug/vars", s.serveVars)
@@ -78,7 +79,11 @@ func (s *Server) buildHTTP() error {
 }
 
 // KeyedMetrics are two forms of the metrics whose labels can hold parts of keys.
-type KeyedMetrics struct{ ForRoot, ForAnyone prometheus.Gatherer }
+type KeyedMetrics struct {
+	ForRoot, ForAnyone prometheus.Gatherer
+	// NeedTLS is set if certificates restrict the clients. A plain metrics port is then open to callers that are none.
+	NeedTLS bool
+}
 
 func (s *Server) buildPages(keyed prometheus.Gatherer) http.Handler {
 	all := prometheus.Gatherer(s.cfg.Registry)

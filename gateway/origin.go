@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"fmt"
+	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -16,7 +17,15 @@ type origins []string
 func (o origins) trusts(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	u, err := url.Parse(origin)
-	return origin == "" || slices.Contains(o, origin) || err == nil && strings.EqualFold(u.Host, r.Host)
+	return origin == "" || slices.Contains(o, origin) || err == nil && strings.EqualFold(u.Host, r.Host) && !mayBeRebound(u, r)
+}
+
+// mayBeRebound reports whether a page that has this server's origin may have got it by pointing its own DNS name here.
+// A browser adds Accept-Language to every request, and a page cannot remove it.
+func mayBeRebound(origin *url.URL, r *http.Request) bool {
+	_, browser := r.Header["Accept-Language"]
+	host := origin.Hostname()
+	return browser && origin.Scheme == "http" && host != "localhost" && net.ParseIP(host) == nil
 }
 
 // admit lets browsers show the response to the listed origins, and refuses the API to all others. Headers alone would

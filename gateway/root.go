@@ -88,7 +88,7 @@ func refuseStatusPage(w http.ResponseWriter, err error) {
 }
 
 // isRoot decides whether a page that anyone may read also shows parts of keys. It uses only local state. While
-// authentication is off, every client of the port can read all keys anyway.
+// authentication is off, every client can read all keys anyway.
 func (s *Server) isRoot(r *http.Request) bool {
 	if g, ok := s.cfg.Guard.(ServingChecker); !s.gate.open.Load() || ok && g.CheckServing() != nil {
 		return false // the users may not be known yet

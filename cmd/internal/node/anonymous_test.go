@@ -20,6 +20,7 @@ func (n *testNode) sendHTTP(method, path, body string, headers ...string) (*http
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
+	req.Host = req.Header.Get("Host")
 	resp, err := http.DefaultClient.Do(req)
 	n.noError(err)
 	defer resp.Body.Close()
@@ -44,6 +45,20 @@ func TestWebPagesNeedCORS(t *testing.T) {
 					if deleted := n.get("k") == ""; deleted != want || !want && !strings.Contains(text, "--cors") {
 						t.Errorf("%s from %q: deleted %t, %s: %s", path, origin, deleted, resp.Status, text)
 					}
+				}
+			}
+			// A program may use any name for the member. A browser that does so may have been misled by DNS.
+			for _, tt := range []struct {
+				origin, header string
+				want           bool
+			}{
+				{"http://name.test:2379", "Accept", true}, {"http://name.test:2379", "Accept-Language", cors == "*"},
+				{"https://name.test", "Accept-Language", true}, {"http://localhost:2379", "Accept-Language", true}, {"http://[::1]:2379", "Accept-Language", true},
+			} {
+				_, host, _ := strings.Cut(tt.origin, "://")
+				resp, _ := n.sendHTTP(http.MethodPost, "/v3/kv/range", `{"key": "aw=="}`, "Origin", tt.origin, "Host", host, tt.header, "*")
+				if served := resp.StatusCode == http.StatusOK; served != tt.want {
+					t.Errorf("%s with %s: %s", tt.origin, tt.header, resp.Status)
 				}
 			}
 			// Behind a proxy, the status page's own origin differs from the host.
@@ -86,11 +101,15 @@ func TestAnonymousCallersSeeNoKeys(t *testing.T) {
 				}
 			}
 			check("/metrics without authentication", get("/metrics", ""), tt.forRoot)
-			listener := httptest.NewRecorder()
-			n.n.pages.front.MetricsHandler().ServeHTTP(listener, httptest.NewRequest(http.MethodGet, "/metrics", nil))
-			check("the metrics port", listener.Body.String(), tt.forAnyone)
+			metricsPort := func() string {
+				listener := httptest.NewRecorder()
+				n.n.pages.front.MetricsHandler().ServeHTTP(listener, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+				return listener.Body.String()
+			}
+			check("the metrics port without authentication", metricsPort(), tt.forRoot)
 
 			c.enableAuth(within(t))
+			check("the metrics port", metricsPort(), tt.forAnyone)
 			for _, authorization := range []string{"", wrong} {
 				metrics := get("/metrics", authorization)
 				check("/metrics", metrics, tt.forAnyone)

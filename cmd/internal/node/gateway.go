@@ -62,8 +62,11 @@ func (n *Node) startGateway() error {
 		SnapshotDir: snapshotDir(n.cfg), SnapshotSpace: n.space.SnapshotBytesMax, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err, DataLost: n.disk.Lost(), AwaitCollected: n.store.GC.AwaitCurrent,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey, n.usage, n.limits), ConfirmedPages: []string{usage.PagePath},
 		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe, ObserveKey: n.usage.Observe,
-		KeyedMetrics: gateway.KeyedMetrics{ForRoot: n.limits.Metrics(!cfg.MetricsOmitTenants), ForAnyone: n.limits.Metrics(cfg.MetricsShowTenants)},
-		Audit:        audit, Front: n.pages.front, Starting: func() error { return n.gate.Check(time.Since(began)) },
+		KeyedMetrics: gateway.KeyedMetrics{
+			ForRoot: n.limits.Metrics(!cfg.MetricsOmitTenants), ForAnyone: n.limits.Metrics(cfg.MetricsShowTenants),
+			NeedTLS: cfg.ClientTLS.ClientCertAuth || cfg.ClientTLS.TrustedCAFile != "",
+		},
+		Audit: audit, Front: n.pages.front, Starting: func() error { return n.gate.Check(time.Since(began)) },
 		Register: func(s grpc.ServiceRegistrar) {
 			adminpb.RegisterAdminServer(s, n.admin)
 			doctorpb.RegisterDoctorServer(s, n.survey)
