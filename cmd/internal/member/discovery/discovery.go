@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 
 	"go.etcd.io/etcd/client/pkg/v3/srv"
@@ -48,6 +49,19 @@ func Resolve(ctx context.Context, cfg *config.Config) (*config.Config, error) {
 	return &resolved, nil
 }
 
+// checkTargets fails if a service lists a name that does not resolve. etcd's package leaves such a member out, and
+// founders with different lists form separate clusters.
+func checkTargets(service, domain string) error {
+	_, records, err := net.LookupSRV(service, "tcp", domain)
+	for i := 0; i < len(records) && err == nil; i++ {
+		_, err = net.LookupHost(records[i].Target)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to resolve a founder in the SRV records of %s: %w; publish its address, or remove its record", domain, err)
+	}
+	return nil
+}
+
 func fromDNS(c *config.Config) error {
 	// etcd's package numbers the other members from 0 for each service. Those numbers could collide with each other
 	// or with the local name, which would merge two members, so others go by their address until they register.
@@ -61,6 +75,12 @@ func fromDNS(c *config.Config) error {
 		}
 		members, err := srv.GetCluster(s.scheme, s.service, local, d.Domain, c.InitialAdvertisePeerURLs)
 		failures = errors.Join(failures, err) // usually only one of the two services exists
+		if len(members) > 0 && c.NewCluster() {
+			err := checkTargets(s.service, d.Domain)
+			if err != nil {
+				return err
+			}
+		}
 		for _, member := range members {
 			label, address, _ := strings.Cut(member, "=")
 			urls, err := types.NewURLs([]string{address})

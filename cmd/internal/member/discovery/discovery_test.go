@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"io"
@@ -14,6 +15,7 @@ import (
 )
 
 // mockDNS answers all lookups in memory. Each service has the given ports on peer.test, which is 127.0.0.1.
+// Port 0 stands for a name without an address.
 func mockDNS(t *testing.T, services map[string][]uint16) {
 	peer := dnsmessage.MustNewName("peer.test.")
 	respond := func(conn net.Conn) {
@@ -30,7 +32,11 @@ func mockDNS(t *testing.T, services map[string][]uint16) {
 		header := dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}
 		m.Response, m.Authoritative = true, true
 		for _, port := range services[q.Name.String()] {
-			m.Answers = append(m.Answers, dnsmessage.Resource{Header: header, Body: &dnsmessage.SRVResource{Target: peer, Port: port}})
+			target := peer
+			if port == 0 {
+				target = dnsmessage.MustNewName("unpublished.test.")
+			}
+			m.Answers = append(m.Answers, dnsmessage.Resource{Header: header, Body: &dnsmessage.SRVResource{Target: target, Port: port}})
 		}
 		if q.Type == dnsmessage.TypeA && q.Name.String() == peer.String() {
 			m.Answers = append(m.Answers, dnsmessage.Resource{Header: header, Body: &dnsmessage.AResource{A: [4]byte{127, 0, 0, 1}}})
@@ -55,15 +61,19 @@ func TestDNS(t *testing.T) {
 		"_etcd-server._tcp.braid.test.":       {1, 2},
 		"_etcd-server-ssl._tcp.braid.test.":   {3},
 		"_etcd-server-other._tcp.braid.test.": {4},
+		"_etcd-server-early._tcp.braid.test.": {5, 0},
 	})
-	for _, tc := range []struct{ url, suffix, cluster, serverName, err string }{
+	for _, tc := range []struct{ url, suffix, state, cluster, serverName, err string }{
 		{url: "http://peer.test:1", cluster: "0=http://peer.test:1,peer.test:2=http://peer.test:2,peer.test:3=https://peer.test:3", serverName: "braid.test"},
 		{url: "http://127.0.0.1:4", suffix: "other", cluster: "0=http://peer.test:4"},
 		{url: "http://127.0.0.1:4", err: "cannot find local etcd member"},
 		{url: "http://127.0.0.1:3", err: "scheme mismatch"},
 		{url: "http://127.0.0.1:1", suffix: "absent", err: "no such host"},
+		{url: "http://127.0.0.1:5", suffix: "early", err: "unpublished.test"},
+		{url: "http://127.0.0.1:5", suffix: "early", state: "existing", cluster: "0=http://peer.test:5"},
 	} {
-		p, err := config.Parse([]string{"--name=0", "--discovery-srv=braid.test", "--discovery-srv-name", tc.suffix, "--initial-advertise-peer-urls", tc.url}, nil)
+		p, err := config.Parse([]string{"--name=0", "--discovery-srv=braid.test", "--discovery-srv-name", tc.suffix, "--initial-advertise-peer-urls", tc.url,
+			"--initial-cluster-state", cmp.Or(tc.state, "new")}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
