@@ -130,8 +130,15 @@ func (n *Node) join(ctx context.Context) error {
 		return err
 	}
 	for {
+		ready, alone := n.store.Ready(), n.peering.LacksCofounder()
+		var again <-chan time.Time
+		if alone {
+			ready, again = nil, time.After(20*time.Millisecond)
+		}
 		select {
-		case <-n.store.Ready():
+		case <-ready:
+		case <-again:
+			continue
 		case <-look.C:
 			if err := n.checkRefusals(); err != nil {
 				return err
@@ -153,6 +160,9 @@ func (n *Node) join(ctx context.Context) error {
 			what := "waiting for the placement group to elect a leader"
 			if quorum := len(voters)/2 + 1; here < quorum {
 				what = fmt.Sprintf("waiting for a quorum of the placement group: %d of its %d members are reachable, and a quorum is %d", here, len(voters), quorum)
+			}
+			if alone {
+				what = "waiting for the other founder; to join a running member, this one needs an empty directory and --initial-cluster-state=existing"
 			}
 			n.log.Warn(what, zap.Duration("waited", time.Since(began)))
 			continue

@@ -142,6 +142,25 @@ func TestJoinWithWrongFlags(t *testing.T) {
 	}
 }
 
+// One of two founders is PD's only voter, so it needs nobody's vote.
+func TestFounderOfTwoDoesNotServeAlone(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel() // it mostly waits
+	for i := range 2 {
+		c := newCluster(t, 2)
+		first, other := c.nodes[i], c.nodes[1-i]
+		started := make(chan error, 1)
+		go func() { started <- first.tryStart(within(t)) }()
+		first.awaitLogged("waiting for the other founder", func() {
+			if len(started) > 0 {
+				t.Fatalf("%s has started alone: %v", first.cfg.Name, <-started)
+			}
+		})
+		c.start(other)
+		c.noError(<-started)
+	}
+}
+
 // The witness has no quorum and has just restarted: it can rely only on its identity file (N0).
 func TestLostDataIsRefusedWithoutQuorum(t *testing.T) {
 	skipIfShort(t)

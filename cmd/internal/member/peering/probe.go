@@ -38,6 +38,18 @@ func (a *Agent) CheckPeers(ctx context.Context) error {
 	return cmp.Or(a.rivals.check(id), ctx.Err())
 }
 
+// LacksCofounder reports whether this node is founding an empty cluster of two, and has not met the other founder. Such
+// a cluster needs no quorum to bootstrap, but the other member may hold the data of a cluster that this one was to join.
+func (a *Agent) LacksCofounder() bool {
+	id := &a.view.Load().id
+	if !admission.IsFounding(id) || len(id.Founders) != 2 || admission.IsRestored(id) {
+		return false
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.peers) == 0
+}
+
 // probe exchanges statuses with whatever responds at a member's URLs, until that succeeds at one of them.
 func (a *Agent) probe(ctx context.Context, member raftid.StoreID, urls []string, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
