@@ -21,9 +21,10 @@ func (o origins) trusts(r *http.Request) bool {
 }
 
 // mayBeRebound reports whether a page that has this server's origin may have got it by pointing its own DNS name here.
-// A browser adds Accept-Language to every request, and a page cannot remove it.
+// Browsers show themselves by either header, and a page cannot remove Accept-Language.
 func mayBeRebound(origin *url.URL, r *http.Request) bool {
-	_, browser := r.Header["Accept-Language"]
+	_, language := r.Header["Accept-Language"]
+	browser := language || strings.HasPrefix(r.UserAgent(), "Mozilla/")
 	host := origin.Hostname()
 	return browser && origin.Scheme == "http" && host != "localhost" && net.ParseIP(host) == nil
 }
