@@ -19,7 +19,7 @@ func expireTogether(t *testing.T, shape func(*config.Config), leases, keysEach, 
 	c.start(c.nodes...)
 	n, value := c.nodes[0], strings.Repeat("v", valueBytes)
 	n.n.serving.Store(false) // no lease expires meanwhile
-	const keyless = 2500 // leases share revisions only in a mass expiry
+	const keyless = 2500     // leases share revisions only in a mass expiry
 	var grants errgroup.Group
 	grants.SetLimit(100)
 	for id := int64(1); id <= keyless; id++ {
