@@ -135,9 +135,9 @@ type Config struct {
 
 	// AwaitCollected waits until the member's size no longer counts compacted data that it can remove. It may be nil.
 	AwaitCollected func(context.Context) error
-	// SnapshotDir is where snapshots are made, in folders that are removed afterwards; the system's
+	// SnapshotDir returns where snapshots are made, in folders that are removed afterwards; the system's
 	// temporary directory by default. SnapshotSpace says how many bytes are free there; nil: enough.
-	SnapshotDir   string
+	SnapshotDir   func() string
 	SnapshotSpace func() (uint64, error)
 	// ExportLocal exports the newest state that this member holds completely and returns its revision.
 	// Snapshots use it when there is no quorum. Optional.
@@ -215,8 +215,8 @@ func (c *Config) fill() error {
 	if c.WarnDuration <= 0 {
 		c.WarnDuration = 300 * time.Millisecond
 	}
-	if c.SnapshotDir == "" {
-		c.SnapshotDir = os.TempDir()
+	if c.SnapshotDir == nil {
+		c.SnapshotDir = os.TempDir
 	}
 	if c.ProgressNotifyInterval <= 0 {
 		c.ProgressNotifyInterval = progressIntervalDefault

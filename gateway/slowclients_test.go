@@ -396,7 +396,7 @@ func TestStalledSnapshotGivesUpItsPlace(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			f := startTight(t, func(cfg *gateway.Config) {
-				cfg.SnapshotDir, cfg.SnapshotSpace, cfg.RequestTimeout = dir, c.space, 2*time.Second
+				cfg.SnapshotDir, cfg.SnapshotSpace, cfg.RequestTimeout = func() string { return dir }, c.space, 2*time.Second
 			})
 			var downloads []func() error
 			for range c.stalled {
@@ -421,7 +421,7 @@ func TestStalledSnapshotGivesUpItsPlace(t *testing.T) {
 func TestSlowerSnapshotGivesUpItsPlace(t *testing.T) {
 	dir := t.TempDir()
 	c := startTight(t, func(c *gateway.Config) {
-		c.SnapshotDir, c.SnapshotSpace, c.RequestTimeout = dir, noSpareSpace, 2*time.Second
+		c.SnapshotDir, c.SnapshotSpace, c.RequestTimeout = func() string { return dir }, noSpareSpace, 2*time.Second
 	})
 	ended := make(chan error, 2)
 	for range cap(ended) {

@@ -89,7 +89,7 @@ func snapshotError(err error) error {
 
 func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_SnapshotServer, local bool, made func(), log *zap.Logger) error {
 	cfg, began := &m.s.cfg, time.Now()
-	file, err := dbfile.New(cfg.SnapshotDir, cfg.SnapshotSpace)
+	file, err := dbfile.New(cfg.SnapshotDir(), cfg.SnapshotSpace)
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ func startSnapshots(t *testing.T, space func() (uint64, error), changes ...func(
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "snapshots")
 	f := start(t, func(c *gateway.Config) {
-		c.SnapshotDir, c.SnapshotSpace = dir, space
+		c.SnapshotDir, c.SnapshotSpace = func() string { return dir }, space
 		for _, change := range changes {
 			change(c)
 		}

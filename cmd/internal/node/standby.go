@@ -53,7 +53,7 @@ func (n *Node) openStandby() {
 			_, err := n.users.Check(ctx, 0, (*auth.View).IsAdminPermitted)
 			return err
 		},
-		Scratch:  changes.Scratch{Dir: snapshotDir(n.cfg), Free: n.space.SnapshotBytesMax},
+		Scratch:  changes.Scratch{Dir: n.dataDir.Locate(snapshotDir(n.cfg)), Free: n.space.SnapshotBytesMax},
 		Settings: n.oracle.Settings, Cluster: n.oracle, Engine: n.engine, Keys: n.engine.LiveKeys, Convert: n.membership.Convert,
 		Peers: n.peers, Leader: n.oracle.KnownLeader, RequestTimeout: n.requestTimeout(), Registry: n.registry, Logger: n.log,
 		Replica: func() standby.Replica {

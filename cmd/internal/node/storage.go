@@ -3,7 +3,9 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -71,6 +73,16 @@ func (n *Node) openFolder(name string) (*dirhandle.Dir, error) {
 
 // snapshotDir is where snapshots for clients are made. Its content belongs to one run of the process.
 func snapshotDir(cfg *config.Config) string { return filepath.Join(cfg.DataDir, "snapshots") }
+
+// scratchDir is snapshotDir wherever the data directory is now. A deleted one takes no files, so its path is used again.
+func (n *Node) scratchDir() string {
+	dir := n.dataDir.Locate(snapshotDir(n.cfg))
+	err := os.Mkdir(dir, 0o700)
+	if errors.Is(err, fs.ErrNotExist) {
+		return snapshotDir(n.cfg)
+	}
+	return dir // making the snapshot reports any other error
+}
 
 // openStorage recovers the log and the state engine.
 func (n *Node) openStorage(ctx context.Context) (err error) {

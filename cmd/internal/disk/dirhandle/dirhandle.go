@@ -13,8 +13,9 @@ import (
 
 // Dir is an open directory. Its methods take, and its errors name, paths that begin with the one given to Open.
 type Dir struct {
-	root *os.Root
-	self *os.File // for the calls that os.Root lacks
+	root  *os.Root
+	self  *os.File // for the calls that os.Root lacks
+	alias string   // see Locate
 }
 
 // Open opens an existing directory. The path may be a symbolic link.
@@ -27,21 +28,19 @@ func Open(path string) (*Dir, error) {
 	if err != nil {
 		return nil, errors.Join(err, root.Close())
 	}
-	return &Dir{root, self}, nil
+	alias := fmt.Sprint("/proc/self/fd/", self.Fd())
+	if _, err := os.Stat(alias); err != nil {
+		alias = root.Name()
+	}
+	return &Dir{root, self, alias}, nil
 }
 
 // Path returns where the directory was when it was opened.
 func (d *Dir) Path() string { return d.root.Name() }
 
-// Locate returns where a path in the directory is now, for calls that need a path and store no data. It returns the
-// path unchanged on a system without /proc.
-func (d *Dir) Locate(path string) string {
-	now, err := os.Readlink(fmt.Sprint("/proc/self/fd/", d.self.Fd()))
-	if err != nil {
-		return path
-	}
-	return filepath.Join(now, d.relative(path))
-}
+// Locate returns a path that follows the directory if it is moved, for calls that take no handle and store no data. On
+// a system without /proc, it is the path itself.
+func (d *Dir) Locate(path string) string { return filepath.Join(d.alias, d.relative(path)) }
 
 // Close leaves the files open that were opened through d.
 func (d *Dir) Close() error { return errors.Join(d.self.Close(), d.root.Close()) }

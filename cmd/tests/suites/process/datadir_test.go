@@ -55,6 +55,10 @@ func TestRestoreIntoPathOfRunningMember(t *testing.T) {
 	etcdctl(t, n, "put", "k", "saved")
 	etcdctl(t, n, "snapshot", "save", snapshot)
 	tc.Must(t, os.Rename(n.DataDir(), aside))
+	etcdctl(t, n, "snapshot", "save", snapshot+".again")
+	if _, err := os.Stat(n.DataDir()); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the member has made its old path again: %v", err)
+	}
 	bounds.Run(t, c.Bin, "restore", snapshot, "--data-dir="+n.DataDir()).Succeeds()
 	for range 3 { // the log needs new files
 		tc.Must(t, tc.ErrOf(c.Client(n).Put(bounds.Context(t), "large", strings.Repeat("x", 1<<20))))
