@@ -1,9 +1,9 @@
 # Braid. `make help` lists the targets.
 
 GO        ?= go
-VERSION   ?= $(shell sed -n 's/^const Release = "\(.*\)"$$/\1/p' cmd/internal/version/version.go)
+VERSION   ?= $(shell sed -n 's/^const Release = "\(.*\)"$$/\1/p' cmd/internal/base/version/version.go)
 COMMIT    ?= $(shell git rev-parse HEAD 2>/dev/null)
-LDFLAGS   := -X braid/cmd/internal/version.version=$(VERSION) -X braid/cmd/internal/version.commit=$(COMMIT)
+LDFLAGS   := -X braid/cmd/internal/base/version.version=$(VERSION) -X braid/cmd/internal/base/version.commit=$(COMMIT)
 BIN       := bin/braid
 PREFIX    ?= /usr/local
 
@@ -53,13 +53,13 @@ test: ## units, rules, simulated and real clusters
 	$(GO_TEST) -short ./...
 
 test-long: ## in full, the tests that make test shortens or skips
-	args=$$($(GO) run ./cmd/internal/rules/longtests) && $(GO_TEST) $$args
+	args=$$($(GO) run ./cmd/internal/testonly/rules/longtests) && $(GO_TEST) $$args
 
 # By default, every process built with the race detector sleeps for a second when it exits.
 RACE_TEST = GORACE="atexit_sleep_ms=0 $$GORACE" $(GO) test -race -vet=off -pgo=off
 
 race: ## the short tests with the race detector (RACE_PKGS, and RACE_SKIP for patterns to leave out)
-	$(RACE_TEST) -short -timeout 30m $(filter-out %/rescue/repository $(RACE_SKIP),$(RACE_PKGS))
+	$(RACE_TEST) -short -timeout 30m $(filter-out %/backup/repository $(RACE_SKIP),$(RACE_PKGS))
 
 race-full: ## the long ones too (RACE_PKGS)
 	$(RACE_TEST) -p 1 -timeout 60m $(RACE_PKGS)
@@ -74,7 +74,7 @@ SEEDS ?= 2000
 STEPS ?= 3000
 
 sim: ## simulated clusters from seeds, and without each rule (SEED, SEEDS, STEPS)
-	$(SHIP_GO) test -vet=off ./cmd/internal/sim -count=1 -v -timeout 0 -sim.seed=$(SEED) -sim.seeds=$(SEEDS) -sim.steps=$(STEPS)
+	$(SHIP_GO) test -vet=off ./cmd/internal/testonly/sim -count=1 -v -timeout 0 -sim.seed=$(SEED) -sim.seeds=$(SEEDS) -sim.steps=$(STEPS)
 
 model: ## the models of the ordering protocol, explored by Spin; needs spin and gcc (ARGS)
 	cd cmd/tests && $(GO) run ./suites/model $(ARGS)

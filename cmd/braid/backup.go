@@ -18,11 +18,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/diagnose/doctor"
-	"braid/cmd/internal/rescue/backup"
-	"braid/cmd/internal/rescue/backup/backuppb"
-	"braid/cmd/internal/rescue/objstore"
+	"braid/cmd/internal/backup"
+	"braid/cmd/internal/backup/backuppb"
+	"braid/cmd/internal/backup/objstore"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/server/diagnose/doctor"
 )
 
 const (

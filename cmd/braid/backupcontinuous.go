@@ -19,12 +19,12 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/config/logbudget"
-	"braid/cmd/internal/endpoint"
-	"braid/cmd/internal/rescue/changes"
-	"braid/cmd/internal/rescue/continuous"
-	"braid/cmd/internal/rescue/repository"
+	"braid/cmd/internal/backup/changes"
+	"braid/cmd/internal/backup/continuous"
+	"braid/cmd/internal/backup/repository"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/config/logbudget"
+	"braid/cmd/internal/base/endpoint"
 )
 
 // continuousFlags are those of "braid backup --continuous".

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"braid/cmd/internal/bench"
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/endpoint"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/endpoint"
+	"braid/cmd/internal/tools/bench"
 )
 
 // benchFlags are the flags of a load; each load registers those that it heeds.

@@ -17,10 +17,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/bench"
-	"braid/cmd/internal/bench/compare"
-	"braid/cmd/internal/cluster"
-	"braid/cmd/internal/freeport"
+	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/compare"
+	"braid/cmd/internal/tools/cluster"
+	"braid/cmd/internal/tools/freeport"
 )
 
 // startStore runs a store of one node and returns its endpoint.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/bench"
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/tools/bench"
 )
 
 const kubernetesHelp = `Send what --nodes kubelets and three API servers send to their store: node lease updates every

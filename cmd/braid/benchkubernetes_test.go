@@ -9,8 +9,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/internal/bench"
-	"braid/cmd/internal/bench/compare"
+	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/compare"
 	"slices"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
 )
 
 // checkOutputs finds flags that name an unwritable file, or the same one, before a long measurement.

@@ -26,12 +26,12 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/bench"
-	"braid/cmd/internal/cli"
-	"braid/cmd/internal/endpoint"
-	"braid/cmd/internal/rescue/changes"
-	"braid/cmd/internal/trust"
+	"braid/cmd/internal/backup/changes"
+	"braid/cmd/internal/base/endpoint"
+	"braid/cmd/internal/base/trust"
+	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/cli"
 )
 
 // clientFlags say which nodes to ask and how; they have etcdctl's names, and like etcdctl's they

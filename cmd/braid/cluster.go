@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/cli"
-	"braid/cmd/internal/cluster"
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/tools/cli"
+	"braid/cmd/internal/tools/cluster"
 )
 
 func clusterCommand() *cobra.Command {

@@ -11,11 +11,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"braid/cmd/internal/admin"
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/cli"
-	"braid/cmd/internal/cluster"
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/server/admin"
+	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/tools/cli"
+	"braid/cmd/internal/tools/cluster"
 )
 
 var etcdctlCommands = []string{

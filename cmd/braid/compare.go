@@ -16,12 +16,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/bench"
-	"braid/cmd/internal/bench/compare"
-	"braid/cmd/internal/bench/delay"
-	"braid/cmd/internal/cli"
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/resources/heaptuner"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/resources/heaptuner"
+	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/compare"
+	"braid/cmd/internal/tools/bench/delay"
+	"braid/cmd/internal/tools/cli"
 )
 
 // compareFlags are the flags of `braid bench compare`.

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"braid/cmd/internal/bench/delay"
-	"braid/cmd/internal/cluster"
+	"braid/cmd/internal/tools/bench/delay"
+	"braid/cmd/internal/tools/cluster"
 )
 
 func TestKilledCompareLeavesNoNode(t *testing.T) {

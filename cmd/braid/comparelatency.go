@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"braid/cmd/internal/bench/compare"
-	"braid/cmd/internal/bench/latency"
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/tools/bench/compare"
+	"braid/cmd/internal/tools/bench/latency"
 )
 
 // latencyFlags are the flags of `braid bench compare` that the latency suite reads.

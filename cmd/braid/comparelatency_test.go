@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/bench/compare"
-	"braid/cmd/internal/bench/latency"
+	"braid/cmd/internal/tools/bench/compare"
+	"braid/cmd/internal/tools/bench/latency"
 )
 
 func TestLatencyFlagsExist(t *testing.T) {

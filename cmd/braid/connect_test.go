@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/rescue/backup"
+	"braid/cmd/internal/backup"
 )
 
 func TestCommandsSkipHungEndpoints(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/server/admin/adminpb"
 	"braid/pd/pdpb"
 )
 

@@ -9,10 +9,10 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/cli"
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/rescue/recovery"
-	"braid/cmd/internal/rescue/verify"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/corruption/verify"
+	"braid/cmd/internal/recovery"
+	"braid/cmd/internal/tools/cli"
 )
 
 const exitDamaged exitStatus = 3

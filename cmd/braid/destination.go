@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/time/rate"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/rescue/objstore"
+	"braid/cmd/internal/backup/objstore"
+	"braid/cmd/internal/base/config"
 )
 
 // destinationFlags say how to reach and decrypt a backup.

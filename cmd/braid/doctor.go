@@ -18,10 +18,10 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/bench"
-	"braid/cmd/internal/diagnose/doctor"
-	"braid/cmd/internal/diagnose/doctor/doctorpb"
-	"braid/cmd/internal/diagnose/survey"
+	"braid/cmd/internal/server/diagnose/doctor"
+	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/server/diagnose/survey"
+	"braid/cmd/internal/tools/bench"
 	"braid/gateway"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 )
 
 type fixedSurvey struct {

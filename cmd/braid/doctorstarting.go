@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"braid/cmd/internal/diagnose/doctor"
-	"braid/cmd/internal/diagnose/doctor/doctorpb"
-	"braid/cmd/internal/diagnose/statuspage"
-	"braid/cmd/internal/endpoint"
+	"braid/cmd/internal/base/endpoint"
+	"braid/cmd/internal/server/diagnose/doctor"
+	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/server/diagnose/statuspage"
 )
 
 // handshakePatience is how long a gRPC handshake may take before the node is assumed to be starting.

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"braid/cmd/internal/diagnose/doctor/doctorpb"
-	"braid/cmd/internal/diagnose/statuspage"
+	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/server/diagnose/statuspage"
 )
 
 func TestDoctorExaminesStartingNode(t *testing.T) {

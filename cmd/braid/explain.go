@@ -9,8 +9,8 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/server/admin/adminpb"
 )
 
 func explainCommand(f *clientFlags) *cobra.Command {

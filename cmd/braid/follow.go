@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/task"
+	"braid/cmd/internal/base/task"
+	"braid/cmd/internal/server/admin/adminpb"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 
-	"braid/cmd/internal/limit"
+	"braid/cmd/internal/server/limit"
 )
 
 func limitCommand() *cobra.Command {

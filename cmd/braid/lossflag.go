@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"braid/cmd/internal/cli"
-	"braid/cmd/internal/notation"
+	"braid/cmd/internal/base/notation"
+	"braid/cmd/internal/tools/cli"
 	"braid/pd/pdpb"
 )
 

@@ -2,7 +2,7 @@
 // or runs a small cluster on this machine.
 //
 // Without a subcommand it takes etcd's flags and runs a node: flags and environment become a
-// config.Config, cmd/internal/node assembles the node from it, and cmd/internal/server owns the
+// config.Config, cmd/internal/server/node assembles the node from it, and cmd/internal/server owns the
 // process's signals and logger. This package parses flags, prints and chooses the exit status.
 package main
 

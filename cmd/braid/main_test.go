@@ -16,10 +16,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/cluster"
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/server"
+	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/tools/cluster"
 )
 
 // TestMain lets the test binary play the program itself, over the real node or over one that only

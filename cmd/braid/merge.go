@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/admin"
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/server/admin"
+	"braid/cmd/internal/server/admin/adminpb"
 )
 
 func mergeCommand(f *clientFlags) *cobra.Command {

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/admin"
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/notation"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/notation"
+	"braid/cmd/internal/server/admin"
+	"braid/cmd/internal/server/admin/adminpb"
 )
 
 func moveCommand(f *clientFlags) *cobra.Command {

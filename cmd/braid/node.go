@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"io"
 
-	"braid/cmd/internal/cli"
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/node"
-	"braid/cmd/internal/resources/heaptuner"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/resources/heaptuner"
+	"braid/cmd/internal/base/version"
 	"braid/cmd/internal/server"
-	"braid/cmd/internal/version"
+	"braid/cmd/internal/server/node"
+	"braid/cmd/internal/tools/cli"
 )
 
 // runServer runs a node until it is told to stop or fails, and returns the exit status.

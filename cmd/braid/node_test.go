@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/cmd/internal/freeport"
+	"braid/cmd/internal/tools/freeport"
 )
 
 // realNode is the program over the real node, on ports of its own.

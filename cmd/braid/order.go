@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/orderlog"
+	"braid/cmd/internal/server/orderlog"
 )
 
 // combineOrderCommand is for test harnesses, and hidden like --experimental-committed-order.

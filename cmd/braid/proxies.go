@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
 )
 
 // etcdProxyCommand stands for one of etcd's proxies. They only use the client API, so Braid needs none of its own.

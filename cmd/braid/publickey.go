@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"braid/cmd/internal/cli"
-	"braid/cmd/internal/rescue/objstore"
+	"braid/cmd/internal/backup/objstore"
+	"braid/cmd/internal/tools/cli"
 )
 
 func generateKey(out io.Writer, format, file string) error {

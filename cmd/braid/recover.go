@@ -14,10 +14,10 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/diagnose/doctor"
-	"braid/cmd/internal/disk/datadir"
-	"braid/cmd/internal/rescue/recovery"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/recovery"
+	"braid/cmd/internal/server/diagnose/doctor"
 )
 
 func recoverCommand() *cobra.Command {

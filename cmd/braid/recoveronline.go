@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/rescue/online/onlineclient"
-	"braid/cmd/internal/rescue/online/onlinepb"
+	"braid/cmd/internal/recovery/online/onlineclient"
+	"braid/cmd/internal/recovery/online/onlinepb"
+	"braid/cmd/internal/server/admin/adminpb"
 	"braid/pd/pdpb"
 )
 

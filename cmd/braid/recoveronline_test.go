@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/rescue/online/onlinepb"
+	"braid/cmd/internal/recovery/online/onlinepb"
+	"braid/cmd/internal/server/admin/adminpb"
 )
 
 // lossy has one region that would lose writes, until a request commits. It refuses every login.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"braid/cmd/internal/rescue/online/onlineclient"
-	"braid/cmd/internal/rescue/online/onlinepb"
-	"braid/cmd/internal/rescue/recovery"
+	"braid/cmd/internal/recovery"
+	"braid/cmd/internal/recovery/online/onlineclient"
+	"braid/cmd/internal/recovery/online/onlinepb"
 	"braid/pd/pdpb"
 )
 

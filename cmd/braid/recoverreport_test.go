@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/rescue/online/onlineclient"
-	"braid/cmd/internal/rescue/online/onlinepb"
+	"braid/cmd/internal/recovery/online/onlineclient"
+	"braid/cmd/internal/recovery/online/onlinepb"
 )
 
 // The response to the commit that lost writes was lost itself, so the compaction revision is unknown.

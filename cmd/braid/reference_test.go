@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/cli"
+	"braid/cmd/internal/tools/cli"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the reference of the commands")

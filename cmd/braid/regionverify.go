@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"braid/cmd/internal/diagnose/usageview"
-	"braid/cmd/internal/rescue/integrity/verifyclient"
+	"braid/cmd/internal/corruption/integrity/verifyclient"
+	"braid/cmd/internal/server/diagnose/usageview"
 )
 
 func regionVerifyCommand(f *clientFlags) *cobra.Command {

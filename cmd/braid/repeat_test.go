@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"braid/cmd/internal/cli"
+	"braid/cmd/internal/tools/cli"
 )
 
 // parseOnly executes a command line up to the command's own code, and returns the command and its standard error.

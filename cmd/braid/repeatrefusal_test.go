@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
 )
 
 func TestTwoPrefixesAreRefused(t *testing.T) {

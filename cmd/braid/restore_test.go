@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
-	"braid/cmd/internal/rescue/etcddir/etcdfixture"
-	"braid/cmd/internal/rescue/restore"
+	"braid/cmd/internal/backup/etcddir/etcdfixture"
+	"braid/cmd/internal/backup/restore"
 	"braid/pd/pdpb"
 )
 

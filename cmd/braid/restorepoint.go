@@ -17,13 +17,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/cli"
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/limit"
-	"braid/cmd/internal/notation"
-	"braid/cmd/internal/rescue/repository"
-	"braid/cmd/internal/rescue/restore"
-	"braid/cmd/internal/rescue/rewind"
+	"braid/cmd/internal/backup/repository"
+	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/backup/rewind"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/notation"
+	"braid/cmd/internal/server/limit"
+	"braid/cmd/internal/tools/cli"
 	"braid/mvcc"
 )
 

@@ -20,9 +20,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/rescue/objstore"
-	"braid/cmd/internal/rescue/repository"
-	"braid/cmd/internal/rescue/rewind"
+	"braid/cmd/internal/backup/objstore"
+	"braid/cmd/internal/backup/repository"
+	"braid/cmd/internal/backup/rewind"
 	"braid/mvcc"
 )
 

@@ -20,11 +20,11 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/limit"
-	"braid/cmd/internal/rescue/changes"
-	"braid/cmd/internal/rescue/objstore"
-	"braid/cmd/internal/rescue/repository"
-	"braid/cmd/internal/rescue/rewind"
+	"braid/cmd/internal/backup/changes"
+	"braid/cmd/internal/backup/objstore"
+	"braid/cmd/internal/backup/repository"
+	"braid/cmd/internal/backup/rewind"
+	"braid/cmd/internal/server/limit"
 	"braid/mvcc"
 )
 

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/bench"
-	"braid/cmd/internal/bench/compare"
-	"braid/cmd/internal/cli"
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/compare"
+	"braid/cmd/internal/tools/cli"
 )
 
 const scaleHelp = `Start local clusters of several sizes, one after another, and load each with puts and linearizable

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/bench/compare"
+	"braid/cmd/internal/tools/bench/compare"
 )
 
 // The counts are found by the names of the nodes' metrics, which only real nodes can confirm.

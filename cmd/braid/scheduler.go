@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/admin/copying"
+	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/server/admin/copying"
 )
 
 func schedulerCommand() *cobra.Command {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/server/admin/adminpb"
 )
 
 func TestSchedulerOutput(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 	"io"
 	"strings"
 
-	"braid/cmd/internal/diagnose/doctor"
-	"braid/cmd/internal/rescue/recovery"
-	"braid/cmd/internal/standby/standbypb"
+	"braid/cmd/internal/recovery"
+	"braid/cmd/internal/server/diagnose/doctor"
+	"braid/cmd/internal/server/standby/standbypb"
 )
 
 func (p *promotion) runForced(ctx context.Context, out io.Writer) error {

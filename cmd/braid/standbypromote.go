@@ -13,9 +13,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/standby/promote"
-	"braid/cmd/internal/standby/standbypb"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/server/standby/promote"
+	"braid/cmd/internal/server/standby/standbypb"
 	"braid/pd/pdpb"
 )
 

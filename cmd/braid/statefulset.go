@@ -17,10 +17,10 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/config/logbudget"
-	"braid/cmd/internal/member/statefulset"
-	"braid/cmd/internal/node"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/config/logbudget"
+	"braid/cmd/internal/server/member/statefulset"
+	"braid/cmd/internal/server/node"
 )
 
 func statefulSetCommand() *cobra.Command {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/version"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/version"
 )
 
 // The chart's own tests need Helm, so make test does not run them.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/admin"
-	"braid/cmd/internal/admin/adminpb"
-	"braid/cmd/internal/admin/copying"
+	"braid/cmd/internal/server/admin"
+	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/server/admin/copying"
 	"braid/raftstore/raftid"
 )
 

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/admin"
-	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/server/admin"
+	"braid/cmd/internal/server/admin/adminpb"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"

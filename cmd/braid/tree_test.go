@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"braid/cmd/internal/freeport"
+	"braid/cmd/internal/tools/freeport"
 )
 
 // withoutResult lists the commands that print no result of their own, and so have no JSON.

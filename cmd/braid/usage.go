@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"braid/cmd/internal/diagnose/usageview"
-	sizes "braid/cmd/internal/usage"
+	"braid/cmd/internal/server/diagnose/usageview"
+	sizes "braid/cmd/internal/server/usage"
 )
 
 func usageCommand() *cobra.Command {

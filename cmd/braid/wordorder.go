@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
 )
 
 // commandFirst moves the flags in front of a command behind it, as in "braid --endpoints X store list". It leaves a

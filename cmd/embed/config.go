@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
 )
 
 // Values of Config.ClusterState.

@@ -13,11 +13,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/config/logbudget"
-	"braid/cmd/internal/disk/datadir"
-	"braid/cmd/internal/node"
-	"braid/cmd/internal/rescue/repair"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/config/logbudget"
+	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/corruption/repair"
+	"braid/cmd/internal/server/node"
 )
 
 // stopTimeout bounds leadership transfer and the wait for running requests.

@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/freeport"
+	"braid/cmd/internal/tools/freeport"
 )
 
 func clusterConfigs(t *testing.T, size int) (configs []*Config) {

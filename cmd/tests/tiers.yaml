@@ -1,6 +1,6 @@
 # The tiers of all tests. .ci/run runs the steps under "ci", make release-check those under "release", and
 # make long-check those under "long", in order.
-# A rule in cmd/internal/rules fails for a suite or a test package of this module that no step runs.
+# A rule in cmd/internal/testonly/rules fails for a suite or a test package of this module that no step runs.
 #
 #   name        selects the step on the command line, and names its log
 #   run         commands for bash, in the repository's root. Suites need -v, which shows what they skip, and -count=1,
@@ -244,12 +244,12 @@ release:
   # The simulation only needs CPU, so it has the lowest priority.
   # The seeds are new each time, and half of them have harsh faults.
   - name: sim
-    run: nice -n 19 cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 10 -sim.fresh
+    run: nice -n 19 cmd/dist/go test ./cmd/internal/testonly/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 10 -sim.fresh
     remarks: '\d+ seeds from \d+'
     limit: 2h
     lane: compute
 
-  # The main module. The tests of cmd/internal/node take 15 GiB with the race detector.
+  # The main module. The tests of cmd/internal/server/node take 15 GiB with the race detector.
   - name: race-full
     run: make race-full
     limit: 3h
@@ -504,11 +504,11 @@ long:
 
   # Any core. A simulation uses one core, so each of two runs half of the 100 seeds of every scenario.
   - name: sim-1
-    run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.fresh
+    run: cmd/dist/go test ./cmd/internal/testonly/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.fresh
     remarks: '\d+ seeds from \d+'
     limit: 3h
     lane: sim-1
   - name: sim-2
-    run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.fresh
+    run: cmd/dist/go test ./cmd/internal/testonly/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.fresh
     remarks: '\d+ seeds from \d+'
     limit: 3h

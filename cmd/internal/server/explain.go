@@ -9,10 +9,10 @@ import (
 	"strings"
 	"syscall"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/disk/datadir"
-	"braid/cmd/internal/disk/diskspace"
-	"braid/cmd/internal/notation"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/base/disk/diskspace"
+	"braid/cmd/internal/base/notation"
 )
 
 // explain adds what to do about the usual reasons for a failed start.

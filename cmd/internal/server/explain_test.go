@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/disk/datadir"
 )
 
 func TestChownIsAdvisedOnlyForTheDataDirectory(t *testing.T) {

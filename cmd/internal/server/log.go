@@ -12,9 +12,9 @@ import (
 	"go.uber.org/zap/zapgrpc"
 	"google.golang.org/grpc/grpclog"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/config/logbudget"
-	"braid/cmd/internal/version"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/config/logbudget"
+	"braid/cmd/internal/base/version"
 )
 
 // ready says where clients connect: in the log, in etcd's words, which harnesses wait for, and in a

@@ -6,8 +6,8 @@ import (
 	"os"
 	"syscall"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/disk/datadir"
 )
 
 // restart replaces the process with a new run that has the same id and arguments, so a repair needs no supervisor.

@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
 )
 
 func TestNoRestartOnEmptiedDirectory(t *testing.T) {

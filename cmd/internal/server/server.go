@@ -16,10 +16,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/config/logbudget"
-	"braid/cmd/internal/member/admission"
-	"braid/cmd/internal/rescue/repair"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/config/logbudget"
+	"braid/cmd/internal/corruption/repair"
+	"braid/cmd/internal/server/member/admission"
 )
 
 // stopTimeout bounds a graceful stop; after it the process ends anyway. Nothing acknowledged

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/base/config"
 )
 
 // TestMain lets the test binary play a server whose node does nothing, or never finishes its start.

@@ -1,1 +1,1 @@
-../../internal/bench/cpuquota/cpuquota.go
+../../internal/tools/bench/cpuquota/cpuquota.go

@@ -1,1 +1,1 @@
-../../internal/launch/launch.go
+../../internal/tools/launch/launch.go

@@ -14,7 +14,7 @@ import (
 // TestStore runs the object store's own tests, which are in the product's module, against the server.
 func TestStore(t *testing.T) {
 	tc.SkipIfShort(t)
-	cmd := exec.CommandContext(t.Context(), "cmd/dist/go", "test", "-count=1", "-v", "-run=^TestS3Server", "./cmd/internal/rescue/objstore")
+	cmd := exec.CommandContext(t.Context(), "cmd/dist/go", "test", "-count=1", "-v", "-run=^TestS3Server", "./cmd/internal/backup/objstore")
 	cmd.Dir = "../../../.."
 	cmd.Env = slices.Concat(os.Environ(), server.Env(), []string{"BRAID_TEST_S3_ENDPOINT=" + server.Endpoint(), "BRAID_TEST_S3_BUCKET=" + s3server.Bucket})
 	out, err := cmd.CombinedOutput()

@@ -1,0 +1,134 @@
+package restore
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"braid/cmd/internal/backup"
+	"braid/cmd/internal/backup/snapfile"
+	"braid/gateway/auth"
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/region/regionpb"
+)
+
+// RunBackup is Run for a backup in any store.
+func RunBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*Result, error) {
+	return run(dir, func() (*Result, error) { return fromBackup(ctx, b, dir, o) })
+}
+
+// fromBackup restores a backup. Each of its ranges becomes a region, or several with Options.SplitKeys.
+func fromBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*Result, error) {
+	return install(dir, o, func(staging string, res *Result) error {
+		res.Revision, res.Floor = mvcc.Revision(b.Revision), mvcc.Revision(b.Revision)
+		if err := res.describe(ctx, b, b.Checksum, o); err != nil {
+			return err
+		}
+		if err := res.allowForLoss(o, res.Revision); err != nil {
+			return err
+		}
+		if !b.Whole {
+			res.markPartial(mvcc.Revision(b.Revision))
+		}
+		return res.load(ctx, staging, o, func(w *Writer) error { return writeShare(ctx, b, w, o.stage(0, keysPercent), res) })
+	})
+}
+
+// describe takes the users and the layout from a backup. content identifies the keys.
+func (res *Result) describe(ctx context.Context, b *backup.Reader, content string, o Options) error {
+	settings, err := b.ReadAuth(ctx)
+	if err == nil {
+		res.Settings, err = checkSettings(settings)
+	}
+	if err != nil {
+		return err
+	}
+	for _, r := range b.Ranges[1:] {
+		res.SplitKeys = append(res.SplitKeys, r.Start)
+		if r.BySize {
+			res.AutoSplitKeys = append(res.AutoSplitKeys, r.Start)
+		}
+	}
+	if o.Cluster != nil && o.Replicas < len(o.Cluster.Founders) {
+		res.Replicas = o.Replicas
+	}
+	// Members that divided the ranges differently must refuse each other. The cluster id covers the founders.
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d", content, res.Replicas))
+	res.ID = idOf(sum[:])
+	res.addSplitKeys(o.SplitKeys)
+	return nil
+}
+
+// hold returns this member's share, and counts it.
+func (res *Result) hold() []bool {
+	local := res.share()
+	for _, held := range local {
+		if held {
+			res.Ranges++
+		}
+	}
+	return local
+}
+
+// checkSettings validates settings, and returns the users and roles. Backups before release 0.4 also have alarms.
+func checkSettings(settings []pdpb.Setting) ([]pdpb.Setting, error) {
+	for _, s := range settings {
+		bucket, key, _ := strings.Cut(s.Name, "/")
+		err := snapfile.CheckSetting(bucket, []byte(key), s.Value)
+		if !slices.Contains(snapfile.SettingBuckets, bucket) {
+			err = errors.New("unknown bucket")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("invalid auth record %q: %w", s.Name, err)
+		}
+	}
+	return auth.Records(settings), nil
+}
+
+// writeShare writes this member's keys and lease records. It does not open files that have none of its keys.
+func writeShare(ctx context.Context, b *backup.Reader, w *Writer, o Options, res *Result) error {
+	local := res.hold()
+	var files []int
+	done, total := int64(0), int64(len(b.Deleted))
+	for i, r := range b.Ranges {
+		end := len(local)
+		if i+1 < len(b.Ranges) {
+			end = res.rangeOf(b.Ranges[i+1].Start)
+		}
+		if slices.Contains(local[res.rangeOf(r.Start):end], true) {
+			files, total = append(files, i), total+r.Records
+		}
+	}
+	put := func(v *mvcc.Version) error {
+		if done++; w.bytes == 0 && o.Progress != nil {
+			o.Progress(done, total)
+		}
+		if !local[res.rangeOf(v.Key)] {
+			return nil
+		}
+		res.Versions++
+		return w.putSole(v)
+	}
+	for _, i := range files {
+		if err := b.ReadRange(ctx, i, put); err != nil {
+			return err
+		}
+	}
+	keys, _ := b.Size()
+	for i, key := range b.Deleted {
+		if err := put(&mvcc.Version{Key: key, Mod: mvcc.Revision(b.Revision), Sub: keys + int64(i)}); err != nil {
+			return err
+		}
+	}
+	return b.ReadLeases(ctx, func(id int64, rec regionpb.LeaseRecord) error {
+		if !local[res.rangeOf(regionpb.LeasePlace(id))] {
+			return nil
+		}
+		res.Leases++
+		return w.putLease(id, rec)
+	})
+}

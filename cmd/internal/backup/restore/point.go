@@ -1,0 +1,282 @@
+package restore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"braid/cmd/internal/backup"
+	"braid/cmd/internal/backup/extsort"
+	"braid/cmd/internal/backup/repository"
+	"braid/gateway/auth"
+	"braid/mvcc"
+	"braid/region/regionpb"
+)
+
+// ErrUnknownUsers reports a point whose restore could admit clients that the source refused.
+var ErrUnknownUsers = errors.New("the users at the target are unknown")
+
+// RunPoint makes a data directory from a point of a continuous backup. Only with Options.KeepRevision does it restore the
+// history since the full backup.
+func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir string, o Options) (*Result, error) {
+	o.Compacted = !o.KeepRevision
+	return run(dir, func() (*Result, error) {
+		b, err := r.OpenFull(ctx, p.Full)
+		if err != nil {
+			return nil, err
+		}
+		return install(dir, o, func(staging string, res *Result) (err error) {
+			res.Revision, res.Floor = p.Revision, p.Full.Revision
+			// The time tells copies of a repository apart that were continued separately.
+			content := fmt.Sprintf("%s at %d, revision %d, seen %d", b.Checksum, p.Position, p.Revision, p.Time.UnixNano())
+			if err := res.describe(ctx, b, content, o); err != nil {
+				return err
+			}
+			if err := res.allowForLoss(o, r.Newest()); err != nil {
+				return err
+			}
+			m := &merger{ctx: ctx, o: o.stage(0, keysPercent), res: res, full: b, local: res.hold(), total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
+				changes: extsort.Sorter{Dir: staging, LastOnly: !o.KeepRevision}, leases: leaseSorter{records: extsort.Sorter{Dir: staging}}}
+			defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
+			if err := m.readLog(r.Changes(ctx, p, o.KeepRevision)); err != nil {
+				return err
+			}
+			settled := p
+			settled.Position = max(m.settled, p.Full.Began)
+			if err := res.chooseUsers(ctx, r, settled, o); err != nil {
+				return err
+			}
+			return res.load(ctx, staging, o, func(w *Writer) error { return m.write(w, r.After(ctx, p)) })
+		})
+	})
+}
+
+// ReadSpan sorts a point's keys within a span into keys, and returns the TTLs of their leases. A TTL of 0 is unknown.
+func ReadSpan(ctx context.Context, r *repository.Reader, p repository.Point, span mvcc.Span, keys *extsort.Sorter, progress func(done, total int64)) (ttls map[int64]int64, err error) {
+	m := &merger{ctx: ctx, o: Options{Progress: progress}, res: &Result{}, span: span, keys: keys, total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
+		changes: extsort.Sorter{Dir: keys.Dir, LastOnly: true}, leases: leaseSorter{records: extsort.Sorter{Dir: keys.Dir}}}
+	defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
+	if m.full, err = r.OpenFull(ctx, p.Full); err != nil {
+		return nil, err
+	}
+	if err := m.readLog(r.Changes(ctx, p, false)); err != nil {
+		return nil, err
+	}
+	if err := m.writeKeys(); err != nil {
+		return nil, err
+	}
+	later, err := m.leases.findLater(ctx, r.After(ctx, p))
+	if err != nil {
+		return nil, err
+	}
+	ttls = map[int64]int64{}
+	return ttls, m.leases.each(ctx, m.res.rangeOf, func(id int64, rec regionpb.LeaseRecord) error {
+		if len(rec.Spans) > 0 {
+			ttls[id] = cmp.Or(rec.TTL, later[id])
+		}
+		return nil
+	})
+}
+
+// chooseUsers replaces the last users before a point if they may have changed by then (J12).
+func (res *Result) chooseUsers(ctx context.Context, r *repository.Reader, p repository.Point, o Options) error {
+	u, err := r.Users(ctx, p, res.Settings)
+	if err != nil {
+		return err
+	}
+	state, risk := auth.StateOf(u.Settings), ""
+	chosen := "with authentication disabled"
+	if state.Enabled {
+		chosen = "with authentication enabled"
+	}
+	switch u.Certainty {
+	case repository.UsersUnconfirmed:
+		res.warn("the backup did not confirm the users at the target; assumed the last known ones, %s", chosen)
+	case repository.UsersMissing:
+		risk = "the source changed them or denied the backup, which has not read them since"
+		res.warn("%v; restored the last known ones, %s", ErrUnknownUsers, chosen)
+	case repository.UsersNext:
+		if u.Denied && !state.Enabled {
+			risk = "the source denied the backup, and the next known ones have authentication disabled"
+		}
+		res.warn("%v; restored the next known ones, %s", ErrUnknownUsers, chosen)
+	}
+	if risk != "" && !o.AcceptUnknownUsers {
+		return fmt.Errorf("%w: %s", ErrUnknownUsers, risk)
+	}
+	if state != auth.StateOf(res.Settings) { // this depends on how far the repository has grown
+		res.distinguish(fmt.Sprintf("users %t %d", state.Enabled, state.Revision))
+	}
+	res.Settings, err = checkSettings(u.Settings)
+	return err
+}
+
+// merger sorts a log's changes by key, and merges them with a full backup. Every member reads all of both, because a
+// lease's record depends on keys in other ranges.
+type merger struct {
+	ctx         context.Context
+	o           Options
+	res         *Result
+	full        *backup.Reader
+	local       []bool
+	done, total int64
+	span        mvcc.Span       // limits the keys
+	keys        *extsort.Sorter // if set, receives them in place of w
+
+	changes extsort.Sorter
+	leases  leaseSorter
+	// settled is the last entry that matters to the users: a revision, users, or the empty list of leases that marks a
+	// doubt about them. Users that were confirmed after it are those of the point's keys.
+	settled repository.Position
+
+	w *Writer
+	// key and lease are those of the last version.
+	key   []byte
+	lease int64
+}
+
+func (m *merger) holds(key []byte) bool { return m.local[m.res.rangeOf(key)] }
+
+func (m *merger) step() {
+	if m.done++; m.done%1024 == 0 && m.o.Progress != nil {
+		m.o.Progress(m.done, m.total)
+	}
+}
+
+func (m *merger) readLog(log iter.Seq2[*repository.Record, error]) error {
+	err := m.full.ReadLeases(m.ctx, func(id int64, rec regionpb.LeaseRecord) error {
+		return m.leases.add(m.ctx, 0, repository.Lease{ID: id, TTL: rec.TTL})
+	})
+	if err != nil {
+		return err
+	}
+	var beforeLeases repository.Position
+	for r, err := range log {
+		if err != nil {
+			return err
+		}
+		switch r.Kind {
+		case repository.KindRevision:
+			m.settled = r.Position
+			m.step()
+		case repository.KindVersion:
+			if m.span.Contains(r.Version.Key) {
+				err = m.changes.AddVersion(m.ctx, &r.Version)
+			}
+		case repository.KindAllLeases:
+			beforeLeases, m.leases.listed = m.settled, r.Position
+		case repository.KindLeases:
+			beforeLeases, m.settled = m.settled, r.Position
+		case repository.KindLease:
+			m.settled = beforeLeases
+			err = m.leases.add(m.ctx, r.Position, r.Lease)
+		case repository.KindUsers:
+			m.settled = r.Position
+			m.res.Settings, err = checkSettings(r.Users)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// write fills the state. later is the log after the point.
+func (m *merger) write(w *Writer, later iter.Seq2[*repository.Record, error]) error {
+	m.w = w
+	if err := m.writeKeys(); err != nil {
+		return err
+	}
+	ttls, err := m.leases.findLater(m.ctx, later)
+	if err != nil {
+		return err
+	}
+	if len(ttls) > 0 { // this depends on how far the repository has grown
+		m.res.distinguish(fmt.Sprint("leases ", ttls))
+	}
+	return m.leases.each(m.ctx, m.res.rangeOf, func(id int64, rec regionpb.LeaseRecord) error {
+		if !m.holds(regionpb.LeasePlace(id)) {
+			return nil
+		}
+		m.res.Leases++
+		rec.TTL = cmp.Or(rec.TTL, ttls[id])
+		return w.putLease(id, rec)
+	})
+}
+
+func (m *merger) writeKeys() error {
+	next, stop := iter.Pull2(m.changes.Versions(m.ctx))
+	defer stop()
+	change, err, more := next()
+	// putChanges writes the changes of keys below limit, or all.
+	putChanges := func(limit []byte) error {
+		for ; more && err == nil && (limit == nil || bytes.Compare(change.Key, limit) < 0); change, err, more = next() {
+			if change.Tombstone() && !m.o.KeepRevision {
+				continue
+			}
+			if err := m.put(change); err != nil {
+				return err
+			}
+		}
+		return err
+	}
+	for i, r := range m.full.Ranges {
+		if m.full.Span(i).Intersect(m.span).Empty() {
+			m.total -= r.Records
+			continue
+		}
+		if err := m.full.ReadRange(m.ctx, i, func(v *mvcc.Version) error {
+			m.step()
+			if err := putChanges(v.Key); err != nil {
+				return err
+			}
+			// The log's copy of the backup's own revision has the source's order (J6).
+			changed := more && bytes.Equal(change.Key, v.Key)
+			if changed && (!m.o.KeepRevision || v.Mod == change.Mod) || !m.span.Contains(v.Key) {
+				return nil
+			}
+			return m.put(v)
+		}); err != nil {
+			return err
+		}
+	}
+	if err := putChanges(nil); err != nil {
+		return err
+	}
+	return m.finishKey()
+}
+
+// put takes the versions by key, and oldest first.
+func (m *merger) put(v *mvcc.Version) error {
+	if !bytes.Equal(v.Key, m.key) {
+		if err := m.finishKey(); err != nil {
+			return err
+		}
+		m.key, m.lease = append(m.key[:0], v.Key...), 0
+	}
+	before := m.lease
+	m.lease = v.Lease
+	if m.keys != nil {
+		return m.keys.AddVersion(m.ctx, v)
+	}
+	if !m.holds(v.Key) {
+		return nil
+	}
+	if before != 0 && before != v.Lease {
+		if err := m.w.batch.Detach(before, v.Key); err != nil {
+			return err
+		}
+	}
+	m.res.Versions++
+	return m.w.putSole(v)
+}
+
+func (m *merger) finishKey() error {
+	if m.lease == 0 {
+		return nil
+	}
+	return m.leases.attach(m.ctx, m.lease, m.key)
+}

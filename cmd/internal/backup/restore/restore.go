@@ -1,0 +1,375 @@
+// Package restore makes a data directory from a snapshot file, a backup, a point of a continuous backup, or the files of
+// a stopped etcd.
+//
+// Every member of a new store is restored from the same file, and then started as ever: what the file says of keys, with
+// their revisions, versions and history, goes into the state engine, and the rest into Restored, from which the first
+// leader of the placement group makes the cluster. There is no log yet: with the first start it begins.
+//
+// It works in a folder of the directory, which may be the root of a file system, and moves the parts into place at its
+// end, restored.json last. Until that is there no node starts on them, and a new restore clears them away.
+package restore
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/backup"
+	"braid/cmd/internal/base/disk/datadir"
+	"braid/gateway/auth"
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/wal"
+)
+
+// Options are what may be asked for beside the file.
+type Options struct {
+	// By default the cluster raises its revision at its first start, and compacts there. Bump replaces that: it is added
+	// to the revision, and Compacted makes all history below the result count as compacted. They are etcd's
+	// --bump-revision and --mark-compacted.
+	Bump      int64
+	Compacted bool
+	// KeepRevision says that no write is lost, as in a migration. The revision and the history stay, and leases can be renewed.
+	KeepRevision bool
+	// AcceptUnknownUsers lets RunPoint restore users that may admit more clients than the source did.
+	AcceptUnknownUsers bool
+	// SkipHash takes a database file without a checksum, as it lies in an etcd's data directory.
+	SkipHash bool
+	// CurrentFormat writes the engine format of cluster version 4, which releases 0.1 and 0.2 refuse. Otherwise the
+	// member rewrites all data once its cluster has that version.
+	CurrentFormat bool
+	// Cluster is optional. With it, Replicas limits the restore of a backup to this member's ranges; 0 restores all.
+	Cluster  *Cluster
+	Replicas int
+	// SplitKeys are ascending region boundaries, in addition to those of a backup.
+	SplitKeys [][]byte
+	// Progress, if not nil, is called after every few megabytes, with amounts of work in any unit.
+	Progress func(done, total int64)
+	Logger   *zap.Logger
+}
+
+// Result is what was restored.
+type Result struct {
+	Restored
+	Versions, Keys, Leases int64
+	// UnknownLeases is how many of the leases got UnknownLeaseTTL.
+	UnknownLeases int64
+	// Warnings say what the restore could not know, and what it assumed.
+	Warnings []string
+	// Ranges is how many of the ranges between SplitKeys this member received.
+	Ranges int
+	// LeasesRetired says that the leases cannot be renewed.
+	LeasesRetired bool
+	Took          time.Duration
+}
+
+// Restored is what a restored directory says of itself besides its keys.
+type Restored struct {
+	pdpb.Restored
+	Settings []pdpb.Setting
+	// SplitKeys are the region boundaries of a recovered cluster or a backup, and those of Options.
+	SplitKeys [][]byte
+	// AutoSplitKeys are those of them that no operator chose, so that the scheduler may remove them.
+	AutoSplitKeys [][]byte
+	Origin
+}
+
+// Origin holds the facts of a restore or an import that constrain a start.
+type Origin struct {
+	// Cluster, if set, replaces the initial cluster flags.
+	Cluster *Cluster `json:",omitempty"`
+	// Replicas is set if the directory holds only the ranges that placement.InitialRegions assigns to this member
+	// for that number of replicas. The cluster must then bootstrap with exactly that placement.
+	Replicas int `json:",omitempty"`
+	// Recovered says that the directory continues a cluster, whose flags are not those of a first start.
+	Recovered bool `json:",omitempty"`
+	// Term is the Raft term from which a restored, recovered or imported cluster continues. It may keep its id, and Patroni
+	// rejects a response whose term is below one that it has seen with that id.
+	Term uint64 `json:",omitempty"`
+	// RaiseAbove, unless 0, makes the cluster raise its revision at its first start. It is the highest revision that the
+	// source is known to have reached, and may differ between members.
+	RaiseAbove mvcc.Revision `json:",omitempty"`
+	// EtcdFingerprint identifies the state of an imported etcd database.
+	EtcdFingerprint string `json:",omitempty"`
+}
+
+// Cluster describes the new cluster and this member of it.
+type Cluster struct {
+	ID       uint64
+	Self     raftid.StoreID
+	Founders []pdpb.Store // by id
+}
+
+// Terms are what all members of a cluster must agree on: one that began with other keys, or numbers its entries
+// differently, must not vote. r is nil for a cluster that began empty. Released builds compare the exact text.
+func Terms(mode string, r *pdpb.Restored) string {
+	terms := mode + " mode"
+	if r != nil && r.ID == standbyID {
+		terms += " as a standby (--standby-of)"
+	} else if r != nil {
+		terms += fromSnapshotTerms + fmt.Sprintf("%x, restored at revision %d and compacted at %d", r.ID, r.Revision, max(r.Floor, 0))
+	}
+	return terms
+}
+
+const fromSnapshotTerms = " from snapshot "
+
+// BeganWithData reports whether Terms are those of a restored, imported or recovered cluster.
+func BeganWithData(terms string) bool { return strings.Contains(terms, fromSnapshotTerms) }
+
+// DescribeTerms words Terms for an operator. Their fixed text calls a recovery a restored snapshot.
+func DescribeTerms(terms string) string {
+	return strings.NewReplacer(fromSnapshotTerms, ", begun by restore or recovery ", ", restored at ", " at ").Replace(terms)
+}
+
+// record is the form of Restored in its file.
+type record struct {
+	Format int
+	pdpb.Restored
+	// Settings are encoded, because names of alarms are no text, and a JSON string would damage them.
+	Settings      []byte
+	SplitKeys     [][]byte `json:",omitempty"`
+	AutoSplitKeys [][]byte `json:",omitempty"`
+	Origin
+}
+
+const (
+	fileName     = datadir.RestoredFile
+	recordFormat = 1
+	// shareFormat is for a record with Replicas. A release that ignored the field would serve missing ranges as empty.
+	// It is also for one with AutoSplitKeys, because release 0.1 cannot decode the descriptors of such regions.
+	shareFormat = 2
+	// StateDir is the folder of the state engine in a data directory.
+	StateDir = datadir.StateDir
+	// UnfinishedDir is the folder of a restore that runs, or was cut short.
+	UnfinishedDir = datadir.RestoringDir
+)
+
+// Read returns what a data directory was restored from, nil if it was not.
+func Read(dir string) (*Restored, error) {
+	data, err := os.ReadFile(filepath.Join(dir, fileName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	var r *Restored
+	if err == nil {
+		r, err = decode(data)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileName), err)
+	}
+	return r, nil
+}
+
+func decode(data []byte) (*Restored, error) {
+	var version struct{ Format int }
+	if err := json.Unmarshal(data, &version); err != nil {
+		return nil, err
+	}
+	if version.Format != recordFormat && version.Format != shareFormat {
+		return nil, fmt.Errorf("it has version %d and this binary reads versions 1 to %d: use the binary that wrote it", version.Format, shareFormat)
+	}
+	var rec record
+	if err := json.Unmarshal(data, &rec); err != nil {
+		return nil, err
+	}
+	d := pdpb.NewDec(rec.Settings)
+	r := &Restored{Restored: rec.Restored, Settings: d.Settings(), SplitKeys: rec.SplitKeys, AutoSplitKeys: rec.AutoSplitKeys, Origin: rec.Origin}
+	return r, d.Done()
+}
+
+// makeRoom looks whether dir, which need not exist, has room for a store. It removes what an unfinished restore left
+// there, and nothing else.
+func makeRoom(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	left := false
+	for _, e := range entries {
+		switch name := e.Name(); {
+		case name == "lost+found" || name == "fixtures": // as at a first start
+		case name == UnfinishedDir:
+			left = true // the first one in order
+		case name == StateDir && left:
+		default:
+			return fmt.Errorf("data directory %s is not empty (%s): name another one, or move it aside", dir, name)
+		}
+	}
+	if !left {
+		return nil
+	}
+	return discard(dir)
+}
+
+// discard removes what there is of a restore. Its folder goes last: without it the rest would be somebody's data.
+func discard(dir string) error {
+	for _, name := range []string{fileName, StateDir, UnfinishedDir} {
+		if err := errors.Join(os.RemoveAll(filepath.Join(dir, name)), wal.OS.SyncDir(dir)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Run makes a data directory from a snapshot file or a backup directory. It must not exist, or be empty but for an unfinished restore.
+func Run(ctx context.Context, source, dir string, o Options) (*Result, error) {
+	return run(dir, func() (*Result, error) {
+		if info, err := os.Stat(source); err != nil || !info.IsDir() {
+			return fromSnapshot(ctx, source, dir, o)
+		}
+		b, err := backup.Open(source)
+		if err != nil {
+			return nil, err
+		}
+		return fromBackup(ctx, b, dir, o)
+	})
+}
+
+// run calls restore with dir locked and empty. The result belongs to the owner of dir, or of its nearest existing parent.
+func run(dir string, restore func() (*Result, error)) (*Result, error) {
+	existing, made := splitAtMissing(dir)
+	lock, err := datadir.Lock(dir)
+	if err != nil {
+		return nil, err
+	}
+	res, err := runLocked(dir, restore)
+	switch {
+	case err != nil:
+		err = errors.Join(err, removeMade(existing, made))
+	case made != ".":
+		err = datadir.InheritOwner(existing, ".", made)
+	default:
+		err = datadir.InheritOwner(dir, ".", StateDir, fileName)
+	}
+	if errors.Is(err, datadir.ErrOwnerKept) {
+		top, _, _ := strings.Cut(made, string(filepath.Separator))
+		res.warn(`run "chown -R" on %s for the user that runs the member: %v`, filepath.Join(existing, top), err)
+		err = nil
+	}
+	return res, errors.Join(err, lock.Close())
+}
+
+// splitAtMissing splits a path into the part that exists and the rest, which is "." if all of it exists.
+func splitAtMissing(path string) (existing, missing string) {
+	existing, missing = filepath.Clean(path), "."
+	for {
+		_, err := os.Stat(existing)
+		if !errors.Is(err, fs.ErrNotExist) || existing == filepath.Dir(existing) {
+			return existing, missing
+		}
+		missing = filepath.Join(filepath.Base(existing), missing)
+		existing = filepath.Dir(existing)
+	}
+}
+
+// removeMade removes the empty folders that a failed restore has made. The next attempt would inherit their owner.
+func removeMade(existing, made string) error {
+	for ; made != "."; made = filepath.Dir(made) {
+		if err := os.Remove(filepath.Join(existing, made)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func runLocked(dir string, restore func() (*Result, error)) (*Result, error) {
+	if err := makeRoom(dir); err != nil {
+		return nil, err
+	}
+	began := time.Now()
+	res, err := restore()
+	if err != nil {
+		return nil, err
+	}
+	res.Took = time.Since(began)
+	return res, nil
+}
+
+// install lets build create the state engine in a staging folder, and then moves the result into dir.
+func install(dir string, o Options, build func(staging string, res *Result) error) (_ *Result, err error) {
+	datadir.Restrict(dir, cmp.Or(o.Logger, zap.NewNop()))
+	staging := filepath.Join(dir, UnfinishedDir)
+	if err := os.MkdirAll(staging, 0o700); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, discard(dir))
+		}
+	}()
+	if err := wal.OS.SyncDir(dir); err != nil {
+		return nil, err
+	}
+	res := &Result{}
+	res.Cluster = o.Cluster
+	if err := build(staging, res); err != nil {
+		return nil, err
+	}
+	if err := write(staging, &res.Restored); err != nil {
+		return nil, err
+	}
+	for _, name := range []string{StateDir, fileName} {
+		if err := os.Rename(filepath.Join(staging, name), filepath.Join(dir, name)); err != nil {
+			return nil, err
+		}
+		if err := wal.OS.SyncDir(dir); err != nil {
+			return nil, err
+		}
+	}
+	return res, os.Remove(staging)
+}
+
+// markPartial keeps watchers from a part of a revision (W6), unless that is compacted.
+func (res *Result) markPartial(rev mvcc.Revision) {
+	if rev > 1 && rev >= res.Floor {
+		res.Settings = append(res.Settings, auth.PartialSetting(rev))
+		slices.SortFunc(res.Settings, func(a, b pdpb.Setting) int { return strings.Compare(a.Name, b.Name) })
+	}
+}
+
+func (res *Result) warn(format string, args ...any) {
+	res.Warnings = append(res.Warnings, fmt.Sprintf(format, args...))
+}
+
+// distinguish adds a choice to the id, so that members that chose differently refuse each other.
+func (r *Restored) distinguish(choice string) {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", r.ID, choice))
+	r.ID = idOf(sum[:])
+}
+
+// idOf turns a SHA-256 into a restore's id, which is never 0.
+func idOf(sum []byte) uint64 { return max(binary.BigEndian.Uint64(sum), 1) }
+
+func write(dir string, r *Restored) error {
+	format := recordFormat
+	if r.Replicas > 0 || len(r.AutoSplitKeys) > 0 {
+		format = shareFormat
+	}
+	data, err := json.MarshalIndent(record{format, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.SplitKeys, r.AutoSplitKeys, r.Origin}, "", "  ")
+	if err != nil {
+		return err
+	}
+	f, err := os.OpenFile(filepath.Join(dir, fileName), os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(append(data, '\n'))
+	return errors.Join(err, f.Sync(), f.Close(), wal.OS.SyncDir(dir))
+}

@@ -1,0 +1,52 @@
+package restore
+
+import (
+	"fmt"
+	"time"
+
+	"braid/cmd/internal/recovery/raise"
+	"braid/mvcc"
+	"braid/pd/pdpb"
+)
+
+// revisionMax leaves a new store as many revisions as an etcd ever has, whatever it begins with.
+const revisionMax = mvcc.Revision(1) << 62
+
+// allowForLoss makes the clients of the source notice that its later writes are gone, unless Options.KeepRevision is
+// set. newest is the highest revision that the source is known to have reached. The id must be set.
+func (res *Result) allowForLoss(o Options, newest mvcc.Revision) error {
+	if o.KeepRevision {
+		return nil
+	}
+	res.Term = max(res.Term, raise.Term(time.Now()))
+	bump := mvcc.Revision(o.Bump)
+	if bump < 0 || bump > revisionMax-res.Revision {
+		return fmt.Errorf("--bump-revision=%d: the file is at revision %d, and a store may begin at %d at most", bump, res.Revision, revisionMax)
+	}
+	res.LeasesRetired = true
+	res.distinguish("retired leases")
+	res.Revision += bump
+	if o.Compacted || bump == 0 {
+		res.Floor = res.Revision
+	}
+	switch {
+	case bump == 0:
+		res.RaiseAbove = newest
+	case res.Revision <= newest:
+		res.warn("revision %d is not above %d, which clients may have seen, so their watches would miss changes; leave out --bump-revision", res.Revision, newest)
+	case !o.Compacted:
+		res.warn("clients can resume their watches, and keep cached data that this cluster lacks; add --mark-compacted, or leave out --bump-revision")
+	}
+	return nil
+}
+
+// Bootstrap returns the revision and the floor with which this founder would start PD. Founders may differ, because only
+// the first proposal in PD's log counts. The regions keep the restored revision, like any that have been idle.
+func (r *Restored) Bootstrap(mode pdpb.Mode, now time.Time) pdpb.Restored {
+	first := r.Restored
+	if r.RaiseAbove > 0 && mode == pdpb.MultiGroup { // a single group's bootstrap is in no log; see raise.SingleGroup
+		first.Revision = raise.Above(r.RaiseAbove, now)
+		first.Floor = first.Revision
+	}
+	return first
+}

@@ -1,0 +1,195 @@
+// Package rewind returns one prefix of a running cluster to a point of a continuous backup (J13 to J15). It is an ordinary
+// client: it reads the point's keys into a sorted file, and joins that with the cluster's keys in several passes.
+package rewind
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"braid/cmd/internal/backup/changes"
+	"braid/cmd/internal/backup/extsort"
+	"braid/cmd/internal/backup/repository"
+	"braid/cmd/internal/backup/restore"
+	"braid/mvcc"
+)
+
+// Options say what to restore. Out receives the plan, and Log the progress and the question that Confirm waits for.
+type Options struct {
+	Prefix                               string
+	Target                               repository.Target
+	DryRun, Yes, AcceptOtherCluster      bool
+	IncludeSiblings, AcceptLowerRevision bool
+	ListQuotas                           func(context.Context, *grpc.ClientConn) (Quotas, error)
+	Out, Log                             io.Writer
+	Confirm                              func() bool
+	Progress                             func(log io.Writer, step string) (report func(done, total int64), finish func())
+}
+
+// Result names the target, and counts the differences that were found before the first write.
+type Result struct {
+	Revision mvcc.Revision       `json:"revision"`
+	Position repository.Position `json:"position"`
+	Counts
+	Children []Child `json:"children,omitempty"`
+	// UndoRevision is the cluster's just before this run's first write. Expired counts restored keys whose leases have ended.
+	UndoRevision mvcc.Revision `json:"undoRevision,omitempty"`
+	Expired      int64         `json:"expired"`
+	// Overwritten counts the changes that clients made after the plan. Overwrites has the first of them.
+	Overwritten int64       `json:"overwritten"`
+	Overwrites  []Overwrite `json:"overwrites,omitempty"`
+}
+
+// Run restores a prefix. After an error, some of the changes may have been made, and it can be run again.
+func Run(ctx context.Context, r *repository.Reader, cluster *changes.Source, o Options) (res Result, err error) {
+	p, err := r.Resolve(ctx, o.Target)
+	if err != nil {
+		return res, err
+	}
+	head, err := cluster.Head(ctx) // logs in, and learns the cluster's id
+	if err != nil {
+		return res, err
+	}
+	origin := r.Logs[slices.IndexFunc(r.Logs, func(l repository.Log) bool { return l.Timeline == p.Timeline })].Cluster
+	if origin != cluster.Cluster() && !o.AcceptOtherCluster {
+		return res, fmt.Errorf("the target is from cluster %x, and the endpoints belong to cluster %x; check both, or pass --accept-other-cluster", origin, cluster.Cluster())
+	}
+	fmt.Fprintf(o.Out, "the target is revision %d of timeline %d (--to-position %d), last changed at %s\n", p.Revision, p.Timeline, p.Position, repository.FormatTime(p.Time))
+
+	j := newJob(o, cluster, p, origin == cluster.Cluster() && p.Timeline == r.Last().Timeline)
+	plan := &plan{changes: extsort.Sorter{Dir: os.TempDir()}, leases: map[int64]bool{}}
+	defer func() { err = errors.Join(err, j.target.Close(), plan.changes.Close()) }()
+	if err := j.readTarget(ctx, r, p); err != nil {
+		return res, err
+	}
+	if err := j.makePlan(ctx, plan); err != nil {
+		return res, err
+	}
+	if j.keys == 0 && plan.Counts == (Counts{}) {
+		return res, fmt.Errorf("no key has the prefix %q, at the target or now", o.Prefix)
+	}
+	res = Result{Revision: p.Revision, Position: p.Position, Counts: plan.Counts, Children: plan.children}
+	if err := plan.print(o.Out, o.Prefix, j.keys); err != nil || plan.Counts == (Counts{}) {
+		return res, err
+	}
+	if plan.newest > r.Newest() {
+		fmt.Fprintf(o.Out, "warning: the repository ends at revision %d, and lacks some of the values that the restore overwrites\n", r.Newest())
+	}
+	if err := o.checkRevision(head, r.Catalog, p); err != nil {
+		return res, err
+	}
+	if err := j.approve(ctx, plan); err != nil {
+		return res, fmt.Errorf("%w; nothing was changed", err)
+	}
+	if o.DryRun {
+		return res, nil
+	}
+	err = j.execute(ctx, plan, &res)
+	return res, err
+}
+
+// checkRevision refuses a cluster that is behind the target's timeline (J16). Only a compaction would end the watches that
+// the prefix's clients resume at its future revisions, and that would end other tenants' watches too.
+func (o *Options) checkRevision(head mvcc.Revision, c *repository.Catalog, p repository.Point) error {
+	seen := p.Revision
+	for _, l := range c.Logs {
+		if l.Timeline == p.Timeline {
+			seen = max(seen, l.Tip.Cursor.Revision)
+		}
+	}
+	if head >= seen || o.AcceptLowerRevision {
+		return nil
+	}
+	return fmt.Errorf("the cluster is at revision %d, and the prefix's clients may have seen revision %d, so their watches would miss changes without an error; "+
+		"restart all of them, so that they forget their revisions, and pass --accept-lower-revision; nothing was changed", head, seen)
+}
+
+func newJob(o Options, cluster *changes.Source, p repository.Point, sameHistory bool) *job {
+	return &job{
+		Options: o, cluster: cluster, end: []byte(clientv3.GetPrefixRangeEnd(o.Prefix)), target: extsort.Sorter{Dir: os.TempDir()}, opsMax: batchOpsMax,
+		scope:      scope{prefix: o.Prefix},
+		overwrites: overwrites{out: o.Out, pending: map[string]int64{}},
+		leases: leases{
+			prefix: o.Prefix, point: p, sameHistory: sameHistory, out: o.Out,
+			accepted: map[int64]leaseUse{}, replaced: map[int64]bool{}, ready: map[int64]bool{},
+		},
+	}
+}
+
+// approve checks that a plan can be carried out, and asks the operator unless this is a dry run.
+func (j *job) approve(ctx context.Context, p *plan) error {
+	if !j.IncludeSiblings {
+		if err := j.scope.confine(); err != nil {
+			return err
+		}
+	}
+	if err := j.checkCluster(ctx, p); err != nil {
+		return err
+	}
+	if j.DryRun || j.Yes {
+		return nil
+	}
+	fmt.Fprint(j.Log, `Stop the prefix's clients first. Type "yes" to continue: `)
+	if !j.Confirm() {
+		return errors.New("not confirmed (--yes skips the question)")
+	}
+	return j.checkCluster(ctx, p) // the question may have waited for long
+}
+
+// checkCluster checks a plan against the cluster's space, leases and request limit as they are now.
+func (j *job) checkCluster(ctx context.Context, p *plan) error {
+	if err := j.checkSpace(ctx, p); err != nil {
+		return err
+	}
+	report, finish := j.Progress(j.Log, "checking leases")
+	defer finish()
+	if err := j.leases.check(ctx, j.cluster, p.leases, report); err != nil {
+		return fmt.Errorf("failed to check the leases: %w", err)
+	}
+	return j.checkRequestSize(ctx, p) // the leases' ids count
+}
+
+// execute carries out a plan, and completes its result.
+func (j *job) execute(ctx context.Context, p *plan, res *Result) (err error) {
+	res.UndoRevision, err = j.cluster.Head(ctx)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(j.Out, "to undo this, restore with --to-revision %d once the backup has that revision\n", res.UndoRevision)
+	fmt.Fprintln(j.Out, "that is the state before this run: if an earlier run was interrupted, it is partly restored, and only the first run's target undoes both")
+	j.confirmed = p
+	err = j.apply(ctx)
+	if err == nil {
+		res.Expired, err = j.verify(ctx)
+	}
+	res.Overwritten, res.Overwrites = j.overwrites.count, j.overwrites.listed
+	if err != nil {
+		return fmt.Errorf("%w; the prefix may be partly restored: to finish, run again with --to-position %d in place of the target; "+
+			"if this was the first run, keep --to-revision %d as the way to undo it", err, res.Position, res.UndoRevision)
+	}
+	if res.Overwritten > 0 {
+		fmt.Fprintf(j.Out, "warning: overwrote %d changes that the counts leave out, and that the undo target may lack\n", res.Overwritten)
+	}
+	if res.Expired > 0 {
+		fmt.Fprintf(j.Out, "warning: %d keys have ended with their leases since; run the restore again if they are needed\n", res.Expired)
+	}
+	_, err = fmt.Fprintf(j.Out, "restored and verified %q\n", j.Prefix)
+	return err
+}
+
+func (j *job) readTarget(ctx context.Context, r *repository.Reader, p repository.Point) (err error) {
+	span := mvcc.Span{Start: []byte(j.Prefix)}
+	if string(j.end) != "\x00" { // etcd's notation for no upper bound
+		span.End = j.end
+	}
+	report, finish := j.Progress(j.Log, "reading the repository")
+	defer finish()
+	j.leases.ttls, err = restore.ReadSpan(ctx, r, p, span, &j.target, report)
+	return err
+}

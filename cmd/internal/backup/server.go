@@ -1,0 +1,178 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"braid/cmd/internal/backup/backuppb"
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/router"
+)
+
+const (
+	exportsMax        = 2
+	leasesPerResponse = 4096
+	// deletedBytesMax keeps the header and the manifest small.
+	deletedBytesMax = 1 << 20
+	// PageTimeout is how long an export waits for a region. It outlasts elections and restarts.
+	PageTimeout = time.Minute
+	// stallTimeout keeps a client that has stopped reading from pinning a revision indefinitely.
+	stallTimeout = 5 * time.Minute
+)
+
+var errStalled = errors.New("the client stopped reading")
+
+// Source is the cluster's data, as router.Router provides it.
+type Source interface {
+	Export(context.Context, router.Export) error
+	Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error)
+}
+
+// Server implements the backup service. It uses no disk space.
+type Server struct {
+	backuppb.UnimplementedBackupServer
+	ClusterID uint64
+	Source    Source
+	Auth      func(context.Context) ([]pdpb.Setting, error)
+	Regions   func() []pdpb.Descriptor // by start key
+	// Deletions, if set, returns the keys that a revision deleted, unless they exceed a size.
+	Deletions func(ctx context.Context, rev mvcc.Revision, bytesMax int) ([][]byte, error)
+	Logger    *zap.Logger
+
+	running atomic.Int32
+}
+
+// Register adds the service to a gRPC server.
+func (s *Server) Register(r grpc.ServiceRegistrar) { backuppb.RegisterBackupServer(r, s) }
+
+// Export implements backuppb.BackupServer.
+func (s *Server) Export(_ *backuppb.ExportRequest, stream backuppb.Backup_ExportServer) error {
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
+	// Send cannot be interrupted, so the export runs beside it and can end while it blocks.
+	out := make(chan *backuppb.ExportResponse)
+	var exportErr, sendErr error
+	go func() {
+		defer close(out)
+		exportErr = s.export(ctx, out)
+	}()
+	for resp := range out {
+		if sendErr == nil {
+			sendErr = stream.Send(resp)
+		}
+		if sendErr != nil {
+			cancel()
+		}
+	}
+	if sendErr != nil {
+		return sendErr
+	}
+	return exportErr
+}
+
+func (s *Server) export(ctx context.Context, out chan<- *backuppb.ExportResponse) error {
+	defer s.running.Add(-1)
+	if s.running.Add(1) > exportsMax {
+		return status.Errorf(codes.ResourceExhausted, "this node is already serving %d backups", exportsMax)
+	}
+	began := time.Now()
+	e := &export{server: s, ctx: ctx, out: out}
+	err := s.Source.Export(ctx, e)
+	if err == nil {
+		err = e.send(&backuppb.ExportResponse{})
+	}
+	if err == nil {
+		s.Logger.Info("finished backup", zap.Duration("took", time.Since(began)))
+		return nil
+	}
+	s.Logger.Warn("backup failed", zap.Error(err))
+	switch {
+	case ctx.Err() != nil:
+		return status.FromContextError(ctx.Err()).Err()
+	case errors.Is(err, router.ErrTimeout):
+		return status.Errorf(codes.Unavailable, "the cluster did not respond for %v; a backup needs a quorum", PageTimeout)
+	}
+	return status.Error(codes.Aborted, err.Error())
+}
+
+// export implements router.PatientExport and router.ExactExport.
+type export struct {
+	server *Server
+	ctx    context.Context
+	out    chan<- *backuppb.ExportResponse
+	leases []*backuppb.Lease // for the next response
+}
+
+func (e *export) PageTimeout() time.Duration { return PageTimeout }
+
+func (e *export) Begin(rev mvcc.Revision) error {
+	s := e.server
+	s.Logger.Info("starting backup", zap.Int64("revision", int64(rev)))
+	ctx, cancel := context.WithTimeout(e.ctx, PageTimeout)
+	defer cancel()
+	settings, err := s.Auth(ctx)
+	if err != nil {
+		return err
+	}
+	keys := e.estimateKeys()
+	h := NewHeader(s.ClusterID, rev, settings, s.Regions())
+	h.EstimatedKeys = keys
+	if s.Deletions != nil {
+		h.Deleted, err = s.Deletions(ctx, rev, deletedBytesMax)
+		if h.Whole = err == nil; err != nil {
+			s.Logger.Info("the backup lacks the deletions of its revision; a watch from it will be canceled as compacted", zap.Error(err))
+		}
+	}
+	e.leases = nil
+	return e.send(&backuppb.ExportResponse{Header: h})
+}
+
+func (e *export) estimateKeys() int64 {
+	ctx, cancel := context.WithTimeout(e.ctx, 5*time.Second)
+	defer cancel()
+	resp, err := e.server.Source.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true})
+	if err != nil {
+		e.server.Logger.Info("failed to count keys; the backup's progress will show no total", zap.Error(err))
+	}
+	return resp.GetCount()
+}
+
+func (e *export) Keys(page []*mvccpb.KeyValue) error {
+	keys := make([]*backuppb.Key, len(page))
+	for i, kv := range page {
+		keys[i] = &backuppb.Key{Key: kv.Key, Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
+	}
+	return e.send(&backuppb.ExportResponse{Keys: keys})
+}
+
+func (e *export) Lease(id, ttl, remaining int64) error {
+	e.leases = append(e.leases, &backuppb.Lease{Id: id, Ttl: ttl, Remaining: remaining})
+	if len(e.leases) < leasesPerResponse {
+		return nil
+	}
+	return e.send(&backuppb.ExportResponse{})
+}
+
+func (e *export) EndedLease(id, remaining int64) error { return e.Lease(id, 0, remaining) }
+
+func (e *export) send(resp *backuppb.ExportResponse) error {
+	resp.Leases, e.leases = e.leases, nil
+	select {
+	case e.out <- resp:
+		return nil
+	case <-e.ctx.Done():
+		return e.ctx.Err()
+	case <-time.After(stallTimeout):
+		return errStalled
+	}
+}

@@ -1,0 +1,84 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"braid/cmd/internal/base/endpoint"
+	"braid/cmd/internal/base/notation"
+)
+
+// Standby names the cluster that a standby follows.
+type Standby struct {
+	Source []url.URL
+	TLS    transport.TLSInfo
+	// User is NAME or NAME:PASSWORD. Read it through Credentials.
+	User         string
+	PasswordFile string
+	// AcceptOutdatedUsers is a flag of the node, because no user can be trusted to decide it.
+	AcceptOutdatedUsers bool
+}
+
+// Enabled reports whether --standby-of was given.
+func (s *Standby) Enabled() bool { return len(s.Source) > 0 }
+
+// addSchemes completes the source's endpoints once all flags are known.
+func (s *Standby) addSchemes() {
+	for i, u := range s.Source {
+		if u.Scheme == "" {
+			s.Source[i].Scheme = endpoint.DefaultScheme(s.TLS.CertFile != "" || s.TLS.TrustedCAFile != "" || s.TLS.InsecureSkipVerify)
+		}
+	}
+}
+
+// Credentials returns the user and the password, which it may read from a file.
+func (s *Standby) Credentials() (user, password string, err error) {
+	if s.PasswordFile == "" {
+		user, password, _ = strings.Cut(s.User, ":")
+		return user, password, nil
+	}
+	text, err := notation.ReadText(s.PasswordFile)
+	if err != nil {
+		return "", "", fmt.Errorf("--standby-password-file: %w", err)
+	}
+	return s.User, strings.TrimRight(text, "\r\n"), nil
+}
+
+// PasswordHint says what looks wrong with a password from a file, for when a login fails. Spaces are not removed,
+// because a password may have them.
+func (s *Standby) PasswordHint(password string) string {
+	switch {
+	case s.PasswordFile == "":
+	case password == "":
+		return "--standby-password-file is empty"
+	case strings.TrimSpace(password) != password:
+		return "--standby-password-file has spaces or blank lines around the password, which count as part of it"
+	case strings.ContainsAny(password, "\r\n"):
+		return "--standby-password-file has several lines, which all count as the password"
+	}
+	return ""
+}
+
+func (c *Config) checkStandby() error {
+	s := &c.Standby
+	switch {
+	case !s.Enabled() && (s.User != "" || s.PasswordFile != "" || s.TLS.CertFile != "" || s.TLS.KeyFile != "" || s.TLS.TrustedCAFile != "" || s.TLS.InsecureSkipVerify):
+		return errors.New("the other --standby flags need --standby-of")
+	case !s.Enabled():
+	case (s.TLS.CertFile == "") != (s.TLS.KeyFile == ""):
+		return errors.New("--standby-cert and --standby-key must be given together")
+	case s.User == "" && s.PasswordFile != "":
+		return errors.New("--standby-password-file needs --standby-user")
+	case s.User != "" && s.PasswordFile == "" && !strings.Contains(s.User, ":"):
+		return errors.New("--standby-user needs a password: add --standby-password-file, or write NAME:PASSWORD")
+	case len(c.SplitKeys) > 0:
+		return errors.New(`--standby-of and --region-split-keys exclude each other: a standby is one group; run "braid region split" after its promotion`)
+	case c.CommittedOrder:
+		return errors.New("--standby-of and --experimental-committed-order exclude each other")
+	}
+	return nil
+}

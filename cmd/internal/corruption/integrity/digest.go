@@ -1,0 +1,165 @@
+package integrity
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/base/task"
+	"braid/cmd/internal/corruption/integrity/integritypb"
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/region/regionpb"
+)
+
+const (
+	// waitMax bounds the wait for a read point, and for a replica to reach it.
+	waitMax = 5 * time.Second
+	// digestTimeout ends the wait for a replica whose disk hangs.
+	digestTimeout = time.Hour
+	// pauseMax bounds the rest after a chunk, which otherwise lasts as long as the chunk took.
+	pauseMax = 50 * time.Millisecond
+)
+
+var errDown = errors.New("the member is down")
+
+// collect asks all replicas at once, so that they pin their state before a compaction can pass the point.
+func (c *Checker) collect(ctx context.Context, d *pdpb.Descriptor, point pdpb.ReadPoint) (digests, map[raftid.StoreID]error) {
+	req := &integritypb.DigestRequest{
+		Region: uint64(d.ID), Epoch: d.Epoch, Cut: uint64(point.Cut), Revision: int64(point.Rev), CompactRevision: int64(point.Floor),
+	}
+	got, failures := digests{}, map[raftid.StoreID]error{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, p := range d.Peers {
+		wg.Go(func() {
+			resp, err := c.askWhileAlive(ctx, p.Store, req)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				c.logFor(d).Debug("replica did not provide a hash", zap.Stringer("member-id", p.Store), zap.Error(err))
+				failures[p.Store] = err
+			} else {
+				got[p.Store] = resp
+			}
+		})
+	}
+	wg.Wait()
+	return got, failures
+}
+
+// askWhileAlive gives up on a store that counts as down, as one with a stalled disk does, because a move may be waiting.
+func (c *Checker) askWhileAlive(ctx context.Context, store raftid.StoreID, req *integritypb.DigestRequest) (*integritypb.DigestResponse, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel(nil)
+	watcher.Go(func() {
+		for task.Sleep(ctx, c.cfg.RetryPause) == nil {
+			if !c.cfg.Peers.Alive(store) {
+				cancel(errDown)
+			}
+		}
+	})
+	resp, err := digestCall.Call(ctx, c.cfg.Peers, store, req)
+	if err != nil && (errors.Is(context.Cause(ctx), errDown) || !c.cfg.Peers.Alive(store)) {
+		return nil, errDown
+	}
+	return resp, err
+}
+
+// digest hashes the local replica, or fails if that cannot show the requested state (Q1).
+func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (resp *integritypb.DigestResponse, err error) {
+	r := c.cfg.Host.Served(pdpb.RegionID(req.Region))
+	if r == nil || c.releasing.Load() {
+		return nil, regionpb.ErrorOf(regionpb.RegionNotFound)
+	}
+	waiting, cancel := context.WithTimeout(ctx, waitMax)
+	defer cancel()
+	if err := r.AwaitCut(waiting, pdpb.Cut(req.Cut)); err != nil {
+		return nil, err
+	}
+	stamp := c.cfg.Ledger.stamp() // before the pin, so that it predates any copy that the pin misses
+	state, err := c.cfg.Engine.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, state.Close()) }()
+	stored, ok, err := state.Position(req.Region)
+	if err != nil {
+		return nil, err
+	} else if !ok {
+		return nil, regionpb.ErrorOf(regionpb.RegionNotFound)
+	}
+	pos, err := regionpb.DecodePosition(stored)
+	floor, at := mvcc.Revision(req.CompactRevision), mvcc.Revision(req.Revision)
+	switch {
+	case err != nil:
+		return nil, err
+	case pos.Descriptor.Epoch != req.Epoch || !r.Owns(pos.Descriptor.Span): // X4
+		return nil, regionpb.ErrorOf(regionpb.EpochMismatch)
+	case at > 0 && pos.Floor > max(floor, 0): // C1
+		return nil, regionpb.ErrorOf(regionpb.Compacted)
+	}
+	resp = &integritypb.DigestResponse{AppliedIndex: &pos.Index}
+	if req.SkipScan {
+		return resp, nil
+	}
+	resp.Stamp, resp.Trust = stamp, c.cfg.Ledger.status(pos.Descriptor.Span).trust
+	defer c.hashing.add(r.ID())()
+	atRest := len(pos.Prepared) == 0 && r.Stats().Window == 0 && r.Applied().Item == pos.Item
+
+	select {
+	case c.scanning <- struct{}{}:
+		defer func() { <-c.scanning }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	began := time.Now()
+	sum, err := state.Digest(pos.Descriptor.Span, floor, at, func() error {
+		err := task.Sleep(ctx, min(time.Since(began), pauseMax))
+		began = time.Now()
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	resp.Versions, resp.LastIndex = sum.Versions[:], c.cfg.Log(r.ID()).Last
+	if atRest {
+		resp.Records, resp.Item = sum.Records[:], pos.Item
+	}
+	return resp, nil
+}
+
+// regionSet counts regions. The zero value is ready for concurrent use.
+type regionSet struct {
+	mu     sync.Mutex
+	counts map[pdpb.RegionID]int
+}
+
+func (s *regionSet) add(id pdpb.RegionID) (remove func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.counts == nil {
+		s.counts = map[pdpb.RegionID]int{}
+	}
+	s.counts[id]++
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.counts[id]--
+		if s.counts[id] == 0 {
+			delete(s.counts, id)
+		}
+	}
+}
+
+func (s *regionSet) has(id pdpb.RegionID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.counts[id] > 0
+}

@@ -1,0 +1,60 @@
+package integrity
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"braid/cmd/internal/server/peercall/peercalltest"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+)
+
+func TestOneMemberRepairsAtATime(t *testing.T) {
+	c := peercalltest.New(t, 4)
+	all, rebuilding := map[raftid.StoreID]*turns{}, map[raftid.StoreID]bool{}
+	for id := raftid.StoreID(1); id <= 3; id++ { // the fourth runs an older release
+		all[id] = &turns{peers: c.Endpoints[id], hold: time.Minute, rebuilding: func() bool { return rebuilding[id] }}
+		turnCall.Handle(c.Endpoints[id], all[id].serve)
+	}
+	pass := func(d time.Duration) {
+		for _, x := range all {
+			x.since = x.since.Add(-d)
+		}
+	}
+	try := func(when string, store raftid.StoreID, want bool) {
+		t.Helper()
+		err := all[store].take(t.Context(), store)
+		if (err == nil) != want {
+			t.Fatalf("%s: store %d got %v", when, store, err)
+		}
+	}
+	try("at first", 1, true)
+	try("in its own turn", 1, true)
+	try("before the other has stopped", 2, false)
+	c.Down[1] = true
+	pass(2 * time.Minute)
+	try("while the other restarts", 2, false)
+	c.Down[1], rebuilding[1] = false, true
+	try("while the other rebuilds", 2, false)
+	rebuilding[1] = false
+	try("after the repair", 2, true)
+	c.Down[2] = true
+	pass(turnMax)
+	try("when the other never returns", 3, true)
+}
+
+func TestRestartWaitsOnlyForQuorumsThatItWouldBreak(t *testing.T) {
+	for words, want := range map[string]bool{
+		"a a -": true, "a a a - -": true,
+		"a a a": false, "a a a a -": false, "a a": false, "a": false, "a - -": false, "+a a a -": false,
+	} {
+		d, up := responses(words)
+		countUp := func(stores []raftid.StoreID) int {
+			return len(slices.DeleteFunc(slices.Clone(stores), func(s raftid.StoreID) bool { return up[s] == nil }))
+		}
+		if _, needed := neededBy([]pdpb.Descriptor{*d}, 1, countUp); needed != want {
+			t.Errorf("%s: needed=%t", words, needed)
+		}
+	}
+}

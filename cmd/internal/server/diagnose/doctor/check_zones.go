@@ -1,0 +1,97 @@
+package doctor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/server/diagnose/zones"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+)
+
+// zone returns what a member reports, or else what it was last known to be in.
+func zone(m *doctorpb.Member) string {
+	if m.Report != nil {
+		return m.Report.Zone
+	}
+	return m.Zone
+}
+
+func descriptor(g *doctorpb.Group) pdpb.Descriptor {
+	d := pdpb.Descriptor{ID: raftid.GroupID(g.Id)}
+	for _, p := range g.Peers {
+		d.Peers = append(d.Peers, pdpb.Peer{Store: raftid.StoreID(p.Store), Role: pdpb.Role(p.Role)})
+	}
+	return d
+}
+
+func (c *Cluster) layout() zones.Layout {
+	l := zones.Layout{PDVoters: int(c.PdVoters), RegionVoters: int(c.RegionVoters)}
+	for _, m := range c.members {
+		l.Members = append(l.Members, zones.Member{ID: raftid.StoreID(m.Id), Zone: zone(m), Eligible: zones.Eligible(m.State), Up: c.up[m.Id]})
+	}
+	if c.Pd != nil {
+		pd := descriptor(c.Pd)
+		l.PD = &pd
+	}
+	for _, g := range c.Regions {
+		l.Regions = append(l.Regions, descriptor(g))
+	}
+	return l
+}
+
+func (c *Cluster) zoneRisks() (findings []Finding) {
+	for _, r := range zones.Assess(c.layout()) {
+		f := Finding{Code: "zone-risk", Severity: Warning, Area: Placement, Zone: Printable(r.Zone), Next: []Step{c.zoneRemedy(r.Remedy)}}
+		inZone := map[uint64]string{}
+		for _, m := range c.members {
+			if zone(m) == r.Zone {
+				inZone[m.Id] = name(m)
+			}
+		}
+		for _, id := range r.Groups {
+			c.addGroup(&f, uint64(id), votersIn(c.byID[uint64(id)], inZone))
+		}
+		f.Summary = "losing zone " + f.Zone + " would stop all writes"
+		if len(f.Regions) == len(r.Groups) && len(f.Regions) < len(c.Regions) {
+			f.Summary = fmt.Sprintf("losing zone %s would stop writes in %d of %d regions", f.Zone, len(f.Regions), len(c.Regions))
+		}
+		findings = append(findings, f)
+	}
+	return findings
+}
+
+func votersIn(g *doctorpb.Group, zone map[uint64]string) string {
+	var names []string
+	voters := 0
+	for _, p := range g.Peers {
+		if p.Role == adminpb.Peer_LEARNER {
+			continue
+		}
+		if voters++; zone[p.Store] != "" {
+			names = append(names, zone[p.Store])
+		}
+	}
+	slices.Sort(names)
+	return fmt.Sprintf("the zone has %d of %s (%s)", len(names), Count(voters, "voter"), strings.Join(names, ", "))
+}
+
+func (c *Cluster) zoneRemedy(r zones.Remedy) Step {
+	const manual = " See docs/operations/zones.md."
+	switch {
+	case r == zones.AddZone:
+		return Step{"No placement in two zones survives the loss of either. Add members in a third zone." + manual, "etcdctl member add NAME --learner --peer-urls PEER_URL"}
+	case r == zones.AddMembers:
+		return Step{"The other zones have too few members to hold a majority. Add members there." + manual, "etcdctl member add NAME --learner --peer-urls PEER_URL"}
+	case r == zones.StartMembers:
+		return Step{"Start or replace the members that are down. The scheduler can then spread the replicas.", "braid store list"}
+	case c.SingleGroup:
+		return Step{"A membership change is in progress and will fix this.", "braid store list"}
+	case c.Scheduler().GetPaused():
+		return Step{"The scheduler can fix this with the present members, but it is paused.", "braid scheduler resume"}
+	}
+	return Step{"The scheduler can fix this with the present members, if their disks have room. Follow its progress.", "braid operator list"}
+}

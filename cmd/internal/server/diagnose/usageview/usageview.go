@@ -1,0 +1,103 @@
+// Package usageview presents a usage report for braid usage and the status page.
+package usageview
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/dustin/go-humanize"
+
+	"braid/cmd/internal/server/diagnose/doctor"
+	"braid/cmd/internal/server/limit/limitpb"
+	"braid/cmd/internal/server/usage/usagepb"
+)
+
+// ParsePrefix reads a prefix as doctor.Printable writes it.
+func ParsePrefix(s string) (prefix []byte, _ error) {
+	for {
+		plain, _, escaped := strings.Cut(s, `\`)
+		if prefix = append(prefix, plain...); !escaped {
+			return prefix, nil
+		}
+		r, multibyte, rest, err := strconv.UnquoteChar(s[len(plain):], '"')
+		if s = rest; err != nil {
+			return nil, errors.New(`invalid escape in the prefix: write a byte as \xNN and a backslash as \\`)
+		} else if multibyte {
+			prefix = append(prefix, string(r)...)
+		} else {
+			prefix = append(prefix, byte(r))
+		}
+	}
+}
+
+// View is a report in JSON. Its texts are free of control characters.
+type View struct {
+	Total        row      `json:"total"`
+	Children     []row    `json:"children"`
+	Rest         row      `json:"rest"`
+	RestChildren int64    `json:"restChildren"`
+	Complete     bool     `json:"complete"` // the sizes leave nothing out
+	Warnings     []string `json:"warnings"`
+}
+
+type row struct {
+	Prefix       string  `json:"prefix"`
+	SingleKey    bool    `json:"singleKey"`
+	Keys         int64   `json:"keys"`
+	LiveBytes    int64   `json:"liveBytes"`
+	HistoryBytes int64   `json:"historyBytes"`
+	Reads        float64 `json:"readsPerSecond"`
+	Writes       float64 `json:"writesPerSecond"`
+	Wait         float64 `json:"meanWaitSeconds"`
+	// Tenant is set if the prefix has a quota or a rate.
+	Tenant *limitpb.Tenant `json:"tenant,omitempty"`
+}
+
+func newRow(r *usagepb.Row) row {
+	wait := r.WaitSeconds / max(r.Reads+r.Writes, 1e-9)
+	return row{doctor.Printable(string(r.Prefix)), r.SingleKey, r.Keys, r.LiveBytes, r.HistoryBytes, r.Reads, r.Writes, wait, nil}
+}
+
+// New converts a final report.
+func New(r *usagepb.Report) *View {
+	v := &View{newRow(r.Total), []row{}, newRow(r.Rest), r.RestChildren, len(r.Missing) == 0, []string{}}
+	for _, child := range r.Children {
+		v.Children = append(v.Children, newRow(child))
+	}
+	for _, m := range r.Missing {
+		v.Warnings = append(v.Warnings, fmt.Sprintf("the sizes leave out %s: %s", doctor.Span(m.Start, m.End), doctor.Printable(m.Error)))
+	}
+	if len(r.Children) == 0 && r.RestChildren == 0 && strings.Contains(v.Total.Prefix, "*") {
+		v.Warnings = append(v.Warnings, "a * is not a wildcard here: give the prefix before it")
+	}
+	if len(r.Unobserved) > 0 {
+		v.Warnings = append(v.Warnings, "the rates leave out members that are down, busy or older than 0.4: "+doctor.Printable(strings.Join(r.Unobserved, ", ")))
+	}
+	return v
+}
+
+// WriteTable puts the names last, because they have any length.
+func (v *View) WriteTable(out io.Writer) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	line := func(r row, name string) {
+		fmt.Fprintf(w, "%d\t%s\t%s\t%.0f\t%.0f\t%.1fms\t  %s\n", r.Keys, humanize.IBytes(uint64(r.LiveBytes)), humanize.IBytes(uint64(r.HistoryBytes)), r.Reads, r.Writes, 1000*r.Wait, name)
+	}
+	fmt.Fprintln(w, "KEYS\tLIVE\tHISTORY\tREADS/S\tWRITES/S\tWAIT\t  PREFIX")
+	for _, r := range v.Children {
+		line(r, `"`+strings.ReplaceAll(r.Prefix, `"`, `\"`)+`"`)
+	}
+	if v.RestChildren > 0 {
+		line(v.Rest, fmt.Sprintf("%d more", v.RestChildren))
+	} else if v.Rest.Reads+v.Rest.Writes > 0 {
+		line(v.Rest, "other keys") // such as a health check's, which does not exist
+	}
+	line(v.Total, "total")
+	for _, text := range v.Warnings {
+		fmt.Fprintln(w, "warning:", text)
+	}
+	return w.Flush()
+}

@@ -1,0 +1,104 @@
+package admission
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/raftstore/raftid"
+)
+
+// GenerationAdvice is for nodes that cannot tell which of their histories should go on.
+const GenerationAdvice = `keep every data directory, because each may hold the only copy of some writes; decide which history to keep, stop the nodes of the other, ` +
+	`and move their directories aside; then restore them from the same backup with the same flags as the rest, or add them with "etcdctl member add"`
+
+// addAdvice is JoinAdvice for a node whose directory has been moved aside.
+const addAdvice = `run "etcdctl member add" and start with --initial-cluster-state=existing`
+
+// Generation names one history of a cluster.
+func Generation(cluster uint64, terms string) string {
+	return fmt.Sprintf("cluster %x in %s", cluster, restore.DescribeTerms(terms))
+}
+
+// CheckGeneration returns why this store must stop (N9, N10), or nil. s is the response of a node of another generation
+// or cluster at the URL of the member dialed. unwritten says that the local cluster is known never to have held a key.
+//
+// The verdict is not recorded, so stopping the other node undoes it.
+func CheckGeneration(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Status, unwritten bool) error {
+	where := strings.Join(peerURLs(id, dialed), ",")
+	sameID := s.GetClusterId() == id.ClusterID
+	switch {
+	case emptyBeside(id, dialed, s, unwritten):
+		mismatch := ""
+		if !sameID {
+			mismatch = fmt.Sprintf(" (cluster ID mismatch: it has %x, and the flags describe %x)", s.ClusterId, id.ClusterID)
+		}
+		return fmt.Errorf(`refusing to serve an empty cluster: move this data directory aside; then restore the same backup here, or %s; `+
+			"the data is at %s, so keep that node's data directory, and stop it first if an empty cluster is to replace it%s", addAdvice, where, mismatch)
+	case sameID && hasAddress(id, dialed, s) && slices.Contains(s.Ancestors, id.Terms):
+		return fmt.Errorf("this member's cluster was superseded by an offline recovery at %s: move this data directory aside and keep it, because it may hold writes "+
+			"that the recovery lacks; then %s; if the recovery was a mistake, instead stop its members, move their directories aside, "+
+			"start the old members, and replace the recovered one", where, addAdvice)
+	}
+	return nil
+}
+
+// IsFounding reports whether a store has yet to bootstrap its cluster. A member that was added later is empty too, but
+// its cluster may not be.
+func IsFounding(id *datadir.Identity) bool { return id.Joining && len(id.Founders) > 0 }
+
+// IsRestored reports whether a restore or an import made a store's directory.
+func IsRestored(id *datadir.Identity) bool {
+	return restore.BeganWithData(id.Terms) && len(id.Founders) > 0 && len(id.Lineage.Ancestors) == 0
+}
+
+// emptyBeside reports whether this store would serve an empty cluster while the founder dialed has the data (N10).
+func emptyBeside(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Status, unwritten bool) bool {
+	_, started := id.Started[dialed]
+	switch {
+	case restore.BeganWithData(id.Terms) || started:
+		return false
+	case !IsFounding(id):
+		return unwritten && restore.BeganWithData(s.GetTerms()) && hasAddress(id, dialed, s)
+	case s.GetClusterId() != id.ClusterID:
+		return hasHistory(s) && hasAddress(id, dialed, s)
+	}
+	// A cluster in another mode counts if it knew this member with data. Otherwise only the flags differ.
+	return restore.BeganWithData(s.Terms) || s.RecipientRun != nil
+}
+
+// AwaitRestore returns an error if this store is a restored founder, and the sender of s was not restored. The founder
+// then waits instead of giving up, because its presence is what keeps empty founders from serving (N10).
+func AwaitRestore(id *datadir.Identity, s *admissionpb.Status) error {
+	if !id.Joining || !restore.BeganWithData(id.Terms) || restore.BeganWithData(s.GetTerms()) {
+		return nil
+	}
+	return fmt.Errorf("member %s was not restored, and this member was: %s", raftid.StoreID(s.GetStoreId()), GenerationAdvice)
+}
+
+// IsRival reports whether a node of another generation or cluster has a history that clients could take for this
+// cluster's. to is the member that the dialing side, whichever that was, expected to reach.
+func IsRival(id *datadir.Identity, to raftid.StoreID, s *admissionpb.Status) bool {
+	return hasHistory(s) && (s.ClusterId == id.ClusterID || to == id.StoreID || hasAddress(id, to, s))
+}
+
+func hasHistory(s *admissionpb.Status) bool {
+	return s != nil && (!s.Joining || restore.BeganWithData(s.Terms))
+}
+
+// ShareURL reports whether two lists have a URL in common.
+func ShareURL(a, b []string) bool {
+	return slices.ContainsFunc(a, func(url string) bool { return slices.Contains(b, url) })
+}
+
+func peerURLs(id *datadir.Identity, member raftid.StoreID) []string {
+	for _, m := range Members(id) {
+		if m.ID == member {
+			return m.PeerURLs
+		}
+	}
+	return nil
+}

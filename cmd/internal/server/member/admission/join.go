@@ -1,0 +1,125 @@
+package admission
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+)
+
+// JoinAdvice is for a node that a running cluster does not count as a member.
+const JoinAdvice = `to join a running cluster, run "etcdctl member add" and start on an empty data directory with --initial-cluster-state=existing`
+
+// Describe returns what a joining node needs to know.
+func Describe(id *datadir.Identity) *admissionpb.Description {
+	d := &admissionpb.Description{ClusterId: id.ClusterID, Terms: id.Terms, Mode: id.Mode, WasSingleGroup: id.WasSingleGroup}
+	for _, s := range id.Founders {
+		_, started := id.Started[s.ID]
+		d.Founders = append(d.Founders, &admissionpb.Founder{Id: uint64(s.ID), Name: s.Name, PeerUrls: s.PeerURLs, Started: started || s.ID == id.StoreID})
+	}
+	if id.Table != nil {
+		d.Table = id.Table.Append(nil)
+	}
+	return d
+}
+
+// Described returns the part of an identity that all members share.
+func Described(d *admissionpb.Description) (id datadir.Identity, err error) {
+	id = datadir.Identity{Format: pdpb.LevelStatic, ClusterID: d.GetClusterId(), Terms: d.GetTerms(), Mode: d.GetMode(), WasSingleGroup: d.GetWasSingleGroup()}
+	for _, f := range d.GetFounders() {
+		id.Founders = append(id.Founders, pdpb.Store{ID: raftid.StoreID(f.Id), Name: f.Name, PeerURLs: f.PeerUrls})
+		if f.Started {
+			id = recordStart(id, raftid.StoreID(f.Id), datadir.Run{}, Mutants{})
+		}
+	}
+	if len(d.GetTable()) == 0 {
+		return id, nil
+	}
+	table, err := pdpb.DecodeCluster(d.Table)
+	if err != nil {
+		return id, fmt.Errorf("invalid member table: %w", err)
+	}
+	return LearnTable(id, table, Mutants{}), nil
+}
+
+// Applicant is a node that starts without data and with --initial-cluster-state=existing.
+type Applicant struct {
+	Name, Mode string
+	// Terms are those that the node would have as a founder.
+	Terms string
+	// Listed is --initial-cluster. Its ids are ignored.
+	Listed      []pdpb.Store
+	LearnersMax int
+	// Claim is the data directory's random number.
+	Claim uint64
+	// SameURLs compares lists of URLs that are spelled differently.
+	SameURLs func(a, b []string) bool
+}
+
+// Identify checks the applicant's flags against a cluster, with etcd's rules and error texts, and returns its
+// identity (N4). If that has a Claim, the cluster must accept the claim before the node runs. Otherwise the node is
+// a founder that starts late, and bootstraps like the others.
+func (a *Applicant) Identify(d *admissionpb.Description) (datadir.Identity, error) {
+	id, err := Described(d)
+	if err != nil {
+		return id, err
+	}
+	members := Members(&id)
+	self, err := a.match(members)
+	learners := 0
+	var listed []string
+	for _, m := range members {
+		listed = append(listed, fmt.Sprintf("{ID:%s Name:%s PeerURLs:%v}", m.ID, m.Name, m.PeerURLs))
+		if m.State == pdpb.MemberLearner {
+			learners++
+		}
+	}
+	founder := id.Terms == a.Terms && slices.ContainsFunc(id.Founders, func(s pdpb.Store) bool { return s.ID == self.ID })
+	switch {
+	case err != nil:
+		return id, fmt.Errorf(`error validating peerURLs {ClusterID:%x Members:[%s]}: %w; run "etcdctl member add" on this cluster first, and use the --initial-cluster that it prints`, id.ClusterID, strings.Join(listed, " "), err)
+	case self.Started && self.Claim != a.Claim:
+		return id, &LostDataError{Member: self.ID}
+	case id.Format > pdpb.LevelMax:
+		return id, fmt.Errorf("incompatible with current running cluster: it has cluster version %d, and this release supports only %d", id.Format, pdpb.LevelMax)
+	case id.Mode != a.Mode:
+		return id, fmt.Errorf("incompatible with current running cluster: it runs in %s mode; set --single-group, or for a standby --standby-of, on all members or on none", id.Mode)
+	case id.Table == nil && !founder:
+		return id, fmt.Errorf("incompatible with current running cluster: it was started in %s; restore this member from the same snapshot", id.Terms)
+	case learners > a.LearnersMax:
+		return id, fmt.Errorf("membership: %w: it has %d, and --max-learners is %d", pdpb.RefusedTooManyLearners, learners, a.LearnersMax)
+	}
+	id.StoreID, id.Name, id.Joining = self.ID, a.Name, true
+	delete(id.Started, self.ID)
+	if !founder || self.Started {
+		id.Founders, id.Claim = nil, a.Claim
+	}
+	return id, nil
+}
+
+// match pairs each member with an entry of --initial-cluster, and returns the applicant's member.
+func (a *Applicant) match(members []pdpb.Member) (self pdpb.Member, err error) {
+	if len(members) != len(a.Listed) {
+		return self, fmt.Errorf("member count is unequal")
+	}
+	rest := slices.Clone(a.Listed)
+	for _, m := range members {
+		urls := slices.Sorted(slices.Values(m.PeerURLs))
+		i := slices.IndexFunc(rest, func(s pdpb.Store) bool { return slices.Equal(s.PeerURLs, urls) })
+		if i < 0 {
+			i = slices.IndexFunc(rest, func(s pdpb.Store) bool { return a.SameURLs(s.PeerURLs, urls) })
+		}
+		if i < 0 {
+			return self, fmt.Errorf("PeerURLs: no match found for existing member (%s, %v)", m.ID, m.PeerURLs)
+		}
+		if rest[i].Name == a.Name {
+			self = m
+		}
+		rest = slices.Delete(rest, i, i+1)
+	}
+	return self, nil
+}

@@ -1,0 +1,178 @@
+package peering
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/server/member/admission"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/transport"
+)
+
+// Startup is what a node knows before it has an identity.
+type Startup struct {
+	Flags *config.Config
+	Mode  pdpb.Mode
+	// Restored is the snapshot that the data directory was restored from, or nil.
+	Restored *pdpb.Restored
+	// Cluster is set if the restore recorded the founders. It replaces the cluster flags, as in etcd.
+	Cluster *restore.Cluster
+	// Dial holds the settings for connecting to peers.
+	Dial transport.Config
+	// Patience is how long a joining node retries: a peer may not have applied its addition yet.
+	Patience time.Duration
+}
+
+// Open returns the identity of the locked data directory, and counts the start. The cluster flags count only if
+// the directory has no identity yet (N4).
+func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
+	dir := s.Flags.DataDir
+	stored, err := datadir.ReadIdentity(dir)
+	if err != nil {
+		return datadir.Identity{}, err
+	}
+	var id datadir.Identity
+	switch unused := datadir.CheckUnused(dir); {
+	case stored == nil && unused != nil:
+		return id, unused
+	case stored == nil:
+		id, err = s.create(ctx, datadir.Identity{})
+	case stored.Joining && unused == nil && (stored.Format == pdpb.LevelStatic || stored.Claim != 0):
+		id, err = s.create(ctx, *stored) // the first start failed before there was a log to vote in
+	default:
+		id, err = *stored, s.check(ctx, stored)
+	}
+	if err != nil {
+		return id, err
+	}
+	if id.Claim == 0 {
+		id.Terms = s.terms(id.Mode)
+	}
+	if id.Converted() && s.Flags.SingleGroup {
+		s.Flags.Log().Warn("ignoring --single-group: the cluster was converted to multi-group mode; remove the flag")
+	}
+	id.CountStart(rand.Uint64())
+	id.History = id.History.Start(time.Now())
+	return id, datadir.WriteIdentity(dir, id)
+}
+
+func (s *Startup) terms(mode string) string { return restore.Terms(mode, s.Restored) }
+
+// listed returns --initial-cluster, by id.
+func (s *Startup) listed() []pdpb.Store {
+	var stores []pdpb.Store
+	for _, m := range s.Flags.Members() {
+		stores = append(stores, pdpb.Store{ID: raftid.StoreID(m.ID), Name: m.Name, PeerURLs: m.PeerURLs})
+	}
+	return stores
+}
+
+func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadir.Identity, error) {
+	f := s.Flags
+	if c := s.Cluster; c != nil {
+		for _, m := range c.Founders {
+			if m.Name == f.Name && m.ID != c.Self {
+				return previous, fmt.Errorf("data directory %s was restored for member %s, not for %s: restore it with this member's --name", f.DataDir, c.Self, f.Name)
+			}
+		}
+		return s.founder(*c, previous), nil
+	}
+	if err := s.validateCluster(ctx); err != nil {
+		return previous, err
+	}
+	// A restored directory founds a cluster whatever the state flag says, as in etcd.
+	if !f.NewCluster() && s.Restored == nil {
+		return s.join(ctx, previous.Claim)
+	}
+	if err := s.checkCofounder(ctx); err != nil {
+		return previous, err
+	}
+	return s.founder(restore.Cluster{ID: f.ClusterID(), Self: raftid.StoreID(f.MemberID()), Founders: s.listed()}, previous), nil
+}
+
+func (s *Startup) founder(c restore.Cluster, previous datadir.Identity) datadir.Identity {
+	return datadir.Identity{
+		Format: pdpb.LevelStatic, ClusterID: c.ID, StoreID: c.Self, Name: s.Flags.Name,
+		Mode: s.Mode.String(), Starts: previous.Starts, Joining: true, Founders: c.Founders,
+	}
+}
+
+const neverMemberHint = "; if this node never was a member of a cluster, move the directory aside"
+
+func (s *Startup) check(ctx context.Context, id *datadir.Identity) error {
+	f := s.Flags
+	if err := admission.CheckSelf(id); errors.Is(err, admission.ErrRemoved) {
+		return fmt.Errorf(`%w; data-dir used by this member must be removed: move %s aside; %s`, err, f.DataDir, admission.JoinAdvice)
+	} else if err != nil {
+		return err
+	}
+	hint := ""
+	if id.Joining {
+		hint = neverMemberHint
+	}
+	// Flags that change during a bootstrap are probably a correction, which must not be ignored silently.
+	bootstrapping := id.Joining && id.Format == pdpb.LevelStatic && f.NewCluster() && s.Cluster == nil
+	switch {
+	case bootstrapping && id.ClusterID != f.ClusterID():
+		return fmt.Errorf("%w%s", s.otherCluster(id), hint)
+	case bootstrapping && uint64(id.StoreID) != f.MemberID():
+		return fmt.Errorf("data directory %s belongs to member %s (%s), but the flags describe member %x: correct --name and the peer URLs, or name another --data-dir%s", f.DataDir, id.StoreID, id.Name, f.MemberID(), hint)
+	case id.Name != f.Name:
+		f.Log().Warn("data directory was created under another member name", zap.String("created-as", id.Name), zap.String("name", f.Name))
+	}
+	return cmp.Or(s.checkMode(ctx, id), s.checkOwner(id), s.checkLogExists(id))
+}
+
+// checkLogExists refuses an identity whose log was deleted: peers would admit it, and it could vote twice (N0).
+// This must precede opening the log, which creates an empty one.
+func (s *Startup) checkLogExists(id *datadir.Identity) error {
+	registered := slices.ContainsFunc(admission.Members(id), func(m pdpb.Member) bool { return m.ID == id.StoreID && len(m.ClientURLs) > 0 })
+	if id.Joining || id.Claim != 0 && !registered {
+		return nil // the first start may have ended before it created the log
+	}
+	dir := filepath.Join(s.Flags.DataDir, datadir.WALDir)
+	switch _, err := os.ReadDir(dir); {
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return err
+	case err != nil || !datadir.HasWAL(s.Flags.DataDir):
+		return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was, or %s", dir, admission.ReplaceAdvice(id.StoreID))
+	}
+	return nil
+}
+
+// checkOwner refuses a directory that was copied to another member's machine, where it would run beside the
+// original. Neither a new name nor a reused URL alone shows that: the cached table may predate a member update.
+func (s *Startup) checkOwner(id *datadir.Identity) error {
+	f := s.Flags
+	if f.Name == id.Name {
+		return nil
+	}
+	for _, m := range admission.Members(id) {
+		for _, u := range f.InitialAdvertisePeerURLs {
+			if m.ID != id.StoreID && slices.Contains(m.PeerURLs, u.String()) {
+				return fmt.Errorf("data directory %s belongs to member %s (%s), but the flags describe member %s: correct --name and the peer URLs, name another --data-dir, or %s",
+					f.DataDir, id.StoreID, id.Name, m.ID, admission.ReplaceAdvice(m.ID))
+			}
+		}
+	}
+	return nil
+}
+
+func (s *Startup) otherCluster(id *datadir.Identity) error {
+	return fmt.Errorf("data directory %s belongs to cluster %x, but --initial-cluster and --initial-cluster-token describe cluster %x: correct the flags, or name another --data-dir",
+		s.Flags.DataDir, id.ClusterID, s.Flags.ClusterID())
+}

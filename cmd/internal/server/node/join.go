@@ -1,0 +1,257 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/server/member/admission"
+	"braid/cmd/internal/server/member/peering"
+	"braid/cmd/internal/server/oracle"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/region/host"
+)
+
+// table returns the newest known member table without blocking. It is never nil: at level 1 it lists the founders.
+// It can be ahead of the directory, or behind it by one sync of the identity.
+func (n *Node) table() *pdpb.Cluster { return n.peering.Table() }
+
+// founders returns the members that bootstrapped the cluster; none on a node that joined later.
+func (n *Node) founders() []pdpb.Store { return n.identity.Founders }
+
+// ensureLevel returns once the cluster version allows membership changes. exempt is a member being removed, or zero.
+func (n *Node) ensureLevel(ctx context.Context, exempt raftid.StoreID) error {
+	return n.peering.EnsureLevel(ctx, pdpb.LevelMembership, exempt)
+}
+
+// openIdentity finds out which member this node is: from its data directory, its flags or a running cluster.
+func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error) {
+	if err := n.openRestored(ctx); err != nil {
+		return nil, err
+	}
+	if err := n.discover(ctx); err != nil {
+		return nil, err
+	}
+	s = &peering.Startup{Flags: n.cfg, Patience: n.tuning.refusedFor}
+	if n.cfg.SingleGroup || n.cfg.Standby.Enabled() || n.restored.IsStandby() {
+		s.Mode = pdpb.SingleGroup
+	}
+	if s.Dial, err = n.dialConfig(); err != nil {
+		return nil, err
+	}
+	if n.restored != nil {
+		s.Restored, s.Cluster = &n.restored.Restored, n.restored.Cluster
+	}
+	if n.identity, err = s.Open(ctx); err != nil {
+		return nil, err
+	}
+	if err := datadir.CreateWAL(n.cfg.DataDir, n.cfg.WALDir, n.log); err != nil {
+		return nil, fmt.Errorf("failed to create the WAL in --wal-dir: %w", err)
+	}
+	n.self, n.cluster = n.identity.StoreID, n.identity.ClusterID
+	n.log.Info("starting local member", zap.Stringer("local-member-id", n.self), zap.String("cluster-id", fmt.Sprintf("%x", n.cluster)),
+		zap.Uint64("start", n.identity.Starts))
+	return s, nil
+}
+
+// openPeering needs the storage: an older release's directory has its members only there.
+func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) {
+	if n.identity, err = s.CompleteIdentity(ctx, n.identity, n.wal, n.engine); err != nil {
+		return err
+	}
+	n.peering = peering.NewAgent(peering.Config{
+		Dir: n.dataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
+		PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), ListenURLs: peering.ListenURLs(n.cfg.ListenPeerURLs, n.log),
+		Admit: n.cfg.AdmitMembers, Dial: s.Dial, Stop: n.fail, Logger: n.log,
+	})
+	n.lastIndex = n.identity.History.Index
+	n.onClose(func(context.Context) error {
+		n.peering.Close()
+		if !n.failed.Load() {
+			n.peering.RecordStop(n.lastIndex)
+		}
+		return nil
+	})
+	return n.checkLogKept()
+}
+
+// peeringPlacement implements peering.Placement.
+type peeringPlacement struct {
+	*oracle.Oracle
+	ready <-chan struct{}
+}
+
+func (p peeringPlacement) Sync(ctx context.Context) error {
+	select {
+	case <-p.ready: // there is a directory
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	point, err := p.ReadPoint(ctx)
+	if err != nil {
+		return err
+	}
+	return p.AwaitCut(ctx, point.Cut)
+}
+
+// checkLogKept refuses a member whose log is gone: with it went its votes and what it acknowledged
+// and had not flushed, so it could vote a second time (A7). A log that merely ends before the state
+// is another matter (D2).
+func (n *Node) checkLogKept() error {
+	if n.identity.Joining || !n.wal.Empty() {
+		return nil
+	}
+	positions, err := n.engine.Positions()
+	if err != nil {
+		return fmt.Errorf("cannot read the state engine: %w", err)
+	}
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(positions)), host.IsReplicaPosition) && !slices.Contains(n.table().PD.Voters(), n.self) {
+		return nil // it had no replica yet
+	}
+	return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was, or %s",
+		filepath.Join(n.cfg.DataDir, "wal"), admission.ReplaceAdvice(n.self))
+}
+
+// join waits until the cluster exists and knows this node, which takes a quorum.
+func (n *Node) join(ctx context.Context) error {
+	warn := time.NewTimer(quorumPatience) // soon at first: who started it looks at the log
+	defer warn.Stop()
+	look := time.NewTicker(n.tuning.refusedFor / 4)
+	defer look.Stop()
+	began := time.Now()
+	if err := n.peering.CheckPeers(ctx); err != nil {
+		return err
+	}
+	for {
+		ready, alone := n.store.Ready(), n.peering.LacksCofounder()
+		var again <-chan time.Time
+		if alone {
+			ready, again = nil, time.After(20*time.Millisecond)
+		}
+		select {
+		case <-ready:
+		case <-again:
+			continue
+		case <-look.C:
+			if err := n.checkRefusals(); err != nil {
+				return err
+			}
+			continue
+		case err := <-n.fatal:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-warn.C:
+			warn.Reset(10 * time.Second)
+			voters := n.oracle.PDGroup().Voters()
+			here := 0
+			for _, id := range voters {
+				if n.net.Alive(id) {
+					here++
+				}
+			}
+			what := "waiting for the placement group to elect a leader"
+			if quorum := len(voters)/2 + 1; here < quorum {
+				what = fmt.Sprintf("waiting for a quorum of the placement group: %d of its %d members are reachable, and a quorum is %d", here, len(voters), quorum)
+			}
+			if alone {
+				what = "waiting for the other founder; to join a running member, this one needs an empty directory and --initial-cluster-state=existing"
+			}
+			n.log.Warn(what, zap.Duration("waited", time.Since(began)))
+			continue
+		}
+		break
+	}
+	for {
+		actx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		err := n.register(actx)
+		cancel()
+		if err == nil {
+			return n.peering.Registered(func() bool { return n.current() == 1 }) // a new cluster's revision (I1)
+		}
+		if err := n.checkRefusals(); err != nil {
+			return err
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		select {
+		case ferr := <-n.fatal:
+			return ferr
+		default:
+		}
+		n.log.Warn("failed to register this member; retrying", zap.Duration("waited", time.Since(began)), zap.Error(err))
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// checkRefusals returns an error if too many members refuse this node for it to join.
+func (n *Node) checkRefusals() error {
+	err := n.refusals.hopeless(n.table(), n.tuning.refusedFor)
+	if err != nil && n.identity.Joining && n.restored != nil && !n.restored.IsStandby() {
+		return fmt.Errorf("%w; founders need the same cluster flags, and the same restore; %s", err, admission.GenerationAdvice)
+	}
+	if err != nil && n.identity.Joining {
+		return fmt.Errorf("%w; founders need the same cluster flags; %s", err, admission.JoinAdvice)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; if they were restored or recovered, %s", err, admission.GenerationAdvice)
+	}
+	return nil
+}
+
+// register publishes the node's name and client URLs. From then on its peers refuse it without its data (N0).
+func (n *Node) register(ctx context.Context) error {
+	if err := n.peering.FinishJoining(ctx); err != nil {
+		return err
+	}
+	me, _ := n.table().Member(n.self)
+	return n.oracle.RegisterStore(ctx, pdpb.Store{ID: n.self, Name: n.cfg.Name, PeerURLs: me.PeerURLs, ClientURLs: urlStrings(n.cfg.AdvertiseClientURLs)})
+}
+
+// raiseNewCluster lets a new cluster serve its first request at the newest version. If that fails, the agent keeps
+// trying, and logs who holds the version.
+func (n *Node) raiseNewCluster(ctx context.Context) {
+	if !n.identity.Joining {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if err := n.peering.EnsureLevel(ctx, pdpb.LevelMax, 0); err != nil {
+		n.log.Debug("new cluster starts below the newest version", zap.Error(err))
+	}
+}
+
+// awaitLeaders waits until the local replicas know their leaders, as etcd's server waits for its first one. It is
+// bounded, because a region without a quorum must not keep the others from being served.
+func (n *Node) awaitLeaders(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second+3*n.cfg.ElectionTimeout())
+	defer cancel()
+	poll := time.NewTicker(10 * time.Millisecond)
+	defer poll.Stop()
+	for {
+		leaderless := n.store.Leaders.Leaderless()
+		if leader, _ := n.oracle.Leader(); leader != 0 && leaderless == 0 {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			n.log.Warn("serving clients while some regions have no leader", zap.Int("regions", leaderless))
+			return nil
+		case err := <-n.fatal:
+			return err
+		case <-poll.C:
+		}
+	}
+}

@@ -1,0 +1,71 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/server/member/admission"
+	"braid/cmd/internal/server/member/members"
+	"braid/pd/pdpb"
+	"braid/pd/placement"
+	"braid/raftstore/raftid"
+)
+
+func (n *Node) openMembership() {
+	n.membership = members.New(members.Config{
+		Peers: n.peers, Oracle: n.oracle, Changed: n.replan, LedGroup: n.ledGroup, Logger: n.log,
+		Strict: !n.cfg.DisableStrictReconfigCheck, LearnersMax: n.cfg.MaxLearners(),
+		Connected: func(id raftid.StoreID) (time.Duration, bool) { return n.net.ConnectedFor(id), n.net.Alive(id) },
+		Transfer:  n.store.Leaders.Transfer, Policy: n.schedulerPolicy(), Store: n.store.Load,
+		AdmitChange: func(ctx context.Context, c pdpb.PeerChange) error { return n.repair.Checker().AdmitChange(ctx, c) },
+		EnsureLevel: func(ctx context.Context, exempt raftid.StoreID) error {
+			err := n.ensureLevel(ctx, exempt)
+			if _, held := errors.AsType[*admission.LevelError](err); held {
+				return fmt.Errorf("%w: %w", pdpb.RefusedLevel, err)
+			}
+			return err
+		},
+	})
+	n.registry.MustRegister(n.membership.Metrics())
+}
+
+func (n *Node) ledGroup(id raftid.GroupID) members.Group {
+	if id == raftid.PDGroup {
+		if r := n.oracle.PDReplica(); r != nil && r.Status().Role.Leading {
+			return r
+		}
+	} else if r := n.host.Served(id); r != nil && r.Leading() {
+		return r
+	}
+	return nil
+}
+
+// awaitPromotion keeps a new voting member from serving clients until its replicas vote (N2).
+func (n *Node) awaitPromotion(ctx context.Context) error {
+	remind := time.NewTicker(10 * time.Second)
+	defer remind.Stop()
+	for {
+		changed := n.peering.Changed()
+		if m, _ := n.table().Member(n.self); m.State != pdpb.MemberPromoting {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-remind.C:
+			n.log.Info(`waiting for this member's replicas to catch up and vote; "braid store list" on another member shows the progress`)
+		case err := <-n.fatal:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (n *Node) schedulerPolicy() *placement.Policy {
+	p := n.tuning.scheduler
+	p.SplitBytes, p.RepairAfter, p.Colocate = uint64(max(0, n.cfg.RegionSplitBytes)), max(0, n.cfg.StoreRepairAfter), n.cfg.RegionLeaders == config.LeadersTogether
+	return &p
+}

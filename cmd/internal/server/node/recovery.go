@@ -1,0 +1,35 @@
+package node
+
+import (
+	"context"
+
+	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/recovery"
+	"braid/raftstore/raftid"
+	"braid/router"
+)
+
+// recoverDataDir completes an interrupted recovery and applies --force-new-cluster. The directory is
+// locked and not yet open.
+func (n *Node) recoverDataDir(ctx context.Context) error {
+	if err := recovery.Resume(n.cfg.DataDir); err != nil {
+		return err
+	}
+	if err := datadir.LocateWAL(n.cfg.DataDir, n.cfg.WALDir); err != nil || !n.cfg.ForceNewCluster {
+		return err
+	}
+	return recovery.ForceNewCluster(ctx, n.cfg.DataDir, n.log)
+}
+
+// exportLocal serves snapshots without a quorum.
+func (n *Node) exportLocal(ctx context.Context, to router.Export) (int64, error) {
+	local := recovery.Local{Engine: n.engine, Regions: n.oracle.Regions(), PD: n.wal.Group(raftid.PDGroup)}
+	if status, ok := n.raft.Status(raftid.PDGroup); ok {
+		local.PDCommitted = status.Committed
+	}
+	for _, r := range n.host.All() {
+		local.Replicas = append(local.Replicas, r.Replica)
+	}
+	rev, err := local.Export(ctx, to)
+	return int64(rev), err
+}

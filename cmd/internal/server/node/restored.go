@@ -1,0 +1,98 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/backup/etcddir"
+	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/recovery/raise"
+	"braid/pd/pdpb"
+)
+
+// mayListMembers reports whether dir may make the cluster flags irrelevant. If it does not, a first start checks them.
+func mayListMembers(dir string) bool {
+	paths := []string{filepath.Join(dir, datadir.IdentityFile), filepath.Join(dir, datadir.RestoredFile), etcddir.Dir{Data: dir}.Database()}
+	return slices.ContainsFunc(paths, func(path string) bool {
+		_, err := os.Stat(path)
+		return err == nil
+	})
+}
+
+// openRestored reads what the locked data directory was restored or imported from.
+func (n *Node) openRestored(ctx context.Context) (err error) {
+	if err := prepareStandby(n.cfg); err != nil {
+		return err
+	}
+	if err := n.importEtcd(ctx); err != nil {
+		return err
+	}
+	if n.restored, err = restore.Read(n.cfg.DataDir); err != nil {
+		return err
+	}
+	return n.checkRestoredShare()
+}
+
+// importEtcd converts the data directory if etcd wrote it.
+func (n *Node) importEtcd(ctx context.Context) error {
+	im := restore.Import{
+		Dir: etcddir.Dir{Data: n.cfg.DataDir, WAL: n.cfg.WALDir}, PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs),
+		ForceNewCluster: n.cfg.ForceNewCluster, Logger: n.log,
+	}
+	if _, err := os.Stat(im.Dir.Database()); err == nil && n.cfg.CommittedOrder {
+		return fmt.Errorf("recording the committed order would overwrite etcd's WAL in %s", im.Dir.Member())
+	}
+	return im.Run(ctx)
+}
+
+// awaitRaise keeps the founder of a restored single-group cluster from serving the restored revision.
+func (n *Node) awaitRaise(ctx context.Context) error {
+	if n.restored == nil || n.restored.RaiseAbove == 0 || n.oracle.MultiGroup() {
+		return nil
+	}
+	single := raise.SingleGroup{
+		Restored: n.restored.Revision, Known: n.restored.RaiseAbove, Held: n.cfg.HoldClusterVersion && n.table().Level < pdpb.LevelImport,
+		Oracle: n.oracle, Host: n.host, Engine: n.engine, Logger: n.log,
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- single.Await(ctx) }()
+	select {
+	case err := <-done:
+		return err
+	case err := <-n.fatal:
+		cancel()
+		<-done
+		return err
+	}
+}
+
+// restoredShare reports whether the data directory was restored with only this member's ranges.
+func (n *Node) restoredShare() bool { return n.restored != nil && n.restored.Replicas > 0 }
+
+// checkRestoredShare compares the flags with the layout that the restore assumed.
+func (n *Node) checkRestoredShare() error {
+	switch {
+	case !n.restoredShare():
+	case n.cfg.SingleGroup:
+		return fmt.Errorf("data directory %s holds only this member's share of a backup: remove --single-group, or restore again with it", n.cfg.DataDir)
+	case n.cfg.RegionReplicas != n.restored.Replicas:
+		n.log.Info("using the --region-replicas of the restore", zap.Int("region-replicas", n.restored.Replicas))
+	}
+	return nil
+}
+
+// initialReplicas is the number of voters of a region in a new cluster.
+func (n *Node) initialReplicas() int {
+	if n.restoredShare() {
+		return n.restored.Replicas
+	}
+	return n.cfg.RegionReplicas
+}

@@ -1,0 +1,111 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"braid/cmd/internal/server/oracle"
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
+	"braid/raftstore/transport"
+	"braid/router"
+	"braid/watchsvc"
+	"braid/watchsvc/remote"
+)
+
+// openWatches starts the hub that all replicas of this node feed, and what is heard of others.
+func (n *Node) openWatches() {
+	n.sources = remote.New(remote.Config{
+		Self: n.self, Order: watchOrder{n.oracle, n.current}, Network: watchNetwork{n.net}, Unfit: n.net.Avoid, Engine: n.engine, Logger: n.log,
+		Level: n.oracle.Level, ElectionTimeout: downAfter(n.cfg), TrackIdle: n.oracle.Client.TrackIdle,
+	})
+	n.watches = watchsvc.NewHub(watchsvc.Options{
+		History:   n.sources,
+		Current:   n.current,
+		Demand:    n.demandMark,
+		TakeWoken: n.oracle.Client.TakeWoken,
+
+		WindowBytes: int(n.memory.WatchWindow), TotalQueueBytes: int(n.memory.WatchQueues), WatchersMax: n.tuning.watchersMax,
+	})
+	n.sources.Bind(n.watches)
+	n.pins.BindWatchers(n.watches.Oldest)
+	n.registerWatches()
+}
+
+// current is the newest revision this node has heard of, be it only in an answer that it passed on: who
+// got it and begins to watch here has no use for what came before, as in etcd, where a member answers
+// after applying.
+func (n *Node) current() mvcc.Revision {
+	return max(n.oracle.Mark().Rev, n.router.Told())
+}
+
+// demandMark asks pd's stream for a mark as new as the newest item that any replica here has
+// applied, so that quiet regions become complete through it (S4). In single-group mode there is
+// one region, which is complete through what it has applied.
+func (n *Node) demandMark() {
+	if !n.oracle.MultiGroup() {
+		return
+	}
+	n.oracle.WantMark(n.host.NewestCut())
+	n.oracle.WantRevision(n.watches.Current()) // which includes what remote sources have reported
+	n.sources.OrderAdvanced()
+}
+
+// registerWatches serves the watches of stores that lack a replica.
+func (n *Node) registerWatches() {
+	n.net.HandleCall(rpcid.WatchPoll, func(ctx context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
+		n.sources.ServePoll(ctx, payload, reply)
+	})
+	for _, method := range remote.ReadMethods() {
+		n.net.HandleCall(transport.Method(method), func(ctx context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
+			n.store.Serve(func(refused error) {
+				if refused != nil {
+					reply(nil, refused)
+					return
+				}
+				reply(n.sources.ServeRead(ctx, method, payload))
+			})
+		})
+	}
+}
+
+// watchOrder implements remote.Order.
+type watchOrder struct {
+	*oracle.Oracle
+	current func() mvcc.Revision
+}
+
+func (o watchOrder) Current() mvcc.Revision { return o.current() }
+
+// watchNetwork implements remote.Network.
+type watchNetwork struct{ *transport.Transport }
+
+func (w watchNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	data, err := w.Transport.Call(ctx, to, transport.Method(method), payload)
+	if errors.Is(err, transport.ErrRefused) {
+		err = fmt.Errorf("%w: %w", remote.ErrRefused, err)
+	}
+	return data, err
+}
+
+// watchedOracle tells the hub of compactions that this node acknowledges: pd's stream may bring
+// the floor a moment later, and a watch that the client starts now must obey it.
+type watchedOracle struct {
+	router.PinningOracle
+	hub *watchsvc.Hub
+}
+
+// Compact implements router.Oracle.
+func (o watchedOracle) Compact(ctx context.Context, rev int64, hash pdpb.CompactHash) (mvcc.Revision, error) {
+	at, err := o.PinningOracle.Compact(ctx, rev, hash)
+	if err == nil {
+		o.hub.Compacted(mvcc.Revision(rev))
+	}
+	return at, err
+}

@@ -1,0 +1,71 @@
+package usage
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"runtime"
+	"time"
+
+	"braid/cmd/internal/server/usage/usagepb"
+	"braid/mvcc"
+	"braid/pd/pdpb"
+)
+
+const (
+	// A version costs one unit and one for each 64 bytes of its key, so a response has at most about 1 MiB of names.
+	pageUnits, yieldUnits = 16384, 256
+	pageTime              = 20 * time.Millisecond
+)
+
+var errNotOwner = errors.New("it has no replica of the range")
+
+// page reads the beginning of a span from a local replica. A store reads one page at a time, whoever asks.
+func (s *Service) page(ctx context.Context, req *usagepb.PageRequest) (*usagepb.Page, error) {
+	r, ok := s.cfg.Replica(pdpb.RegionID(req.Region))
+	if !ok {
+		return nil, errNotOwner
+	}
+	if err := r.AwaitCut(ctx, pdpb.Cut(req.Cut)); err != nil {
+		return nil, err
+	}
+	s.reading.Lock()
+	defer s.reading.Unlock()
+	span, q, began := mvcc.Span{Start: req.Start, End: req.End}, req.Query, time.Now()
+	if !r.Owns(span) {
+		return nil, errNotOwner
+	}
+	p, row, units, yieldAt := &usagepb.Page{Inner: &usagepb.Report{Rest: &usagepb.Row{}}}, &usagepb.Row{}, 0, yieldUnits
+	err := s.cfg.Sizes(span, mvcc.Revision(req.From), q.LiveOnly, func(v *mvcc.Version, size int64, live bool) bool {
+		if units >= yieldAt {
+			if yieldAt = units + yieldUnits; units >= pageUnits || time.Since(began) > pageTime {
+				if p.NextKey = bytes.Clone(v.Key); !live {
+					p.NextRevision = int64(v.Mod)
+				}
+				return false
+			}
+			runtime.Gosched() // requests would otherwise wait for Go's preemption
+		}
+		units += 1 + len(v.Key)/64
+		var single bool
+		row.Prefix, single = childOf(q, v.Key)
+		switch {
+		case live:
+			row.Keys, row.LiveBytes, row.HistoryBytes = 1, size, 0
+			if p.Keys++; single {
+				p.Inner.DirectBytes += size
+			}
+		case q.LiveOnly:
+			return true
+		default:
+			row.Keys, row.LiveBytes, row.HistoryBytes = 0, 0, size
+		}
+		p.Edges = extend(p.Edges, p.Inner, q, row)
+		return true
+	})
+	if !r.Owns(span) { // it may have been discarded during the read (X4)
+		return nil, errNotOwner
+	}
+	p.Nanoseconds = int64(time.Since(began))
+	return p, err
+}

@@ -1,0 +1,114 @@
+package usage
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"braid/cmd/internal/base/task"
+	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/server/usage/usagepb"
+	"braid/raftstore/rpcid"
+)
+
+// A gateway observes requests for this long. It tells so many children apart; the others count only for the total.
+const observation, observedMax = time.Second, 2048
+
+var trafficCall = peercall.Method[*usagepb.Request, *usagepb.Report]{
+	ID: rpcid.UsageTraffic, Timeout: observation + callTimeout, Limit: &peercall.Limit{Name: "traffic", Max: 16},
+	Request: peercall.Proto[usagepb.Request](), Response: peercall.Proto[usagepb.Report](),
+}
+
+// rates holds requests by child. The empty name, which no key has, holds the excess.
+type rates map[string]*usagepb.Row
+
+func (t rates) add(r *usagepb.Row) {
+	if sum := t[string(r.Prefix)]; sum != nil {
+		add(sum, r)
+	} else {
+		t[string(r.Prefix)] = clone(r)
+	}
+}
+
+// meter counts a gateway's requests while a scan asks for them.
+type meter struct {
+	active   atomic.Bool
+	mu       sync.Mutex
+	watchers map[*usagepb.Request]rates
+}
+
+// Observe counts a request by its first key. waited is its time in the gateway's queue.
+func (m *meter) Observe(key []byte, write bool, waited time.Duration) {
+	if !m.active.Load() || len(key) == 0 {
+		return
+	}
+	r := usagepb.Row{Reads: 1, WaitSeconds: waited.Seconds()}
+	if write {
+		r.Reads, r.Writes = 0, 1
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for q, t := range m.watchers {
+		if bytes.HasPrefix(key, q.Prefix) {
+			if r.Prefix, _ = childOf(q, key); len(t) >= observedMax && t[string(r.Prefix)] == nil {
+				r.Prefix = nil
+			}
+			t.add(&r)
+		}
+	}
+}
+
+func (m *meter) watch(ctx context.Context, q *usagepb.Request) (*usagepb.Report, error) {
+	t, began := rates{}, time.Now()
+	m.mu.Lock()
+	m.watchers[q] = t
+	m.active.Store(true)
+	m.mu.Unlock()
+	err := task.Sleep(ctx, observation)
+	m.mu.Lock()
+	delete(m.watchers, q)
+	m.active.Store(len(m.watchers) > 0)
+	m.mu.Unlock()
+	seconds := time.Since(began).Seconds()
+	for _, r := range t {
+		r.Reads, r.Writes, r.WaitSeconds = r.Reads/seconds, r.Writes/seconds, r.WaitSeconds/seconds
+	}
+	return &usagepb.Report{Children: slices.Collect(maps.Values(t))}, err
+}
+
+// observe sums the rates of all gateways, and names the members that did not respond.
+func (s *Service) observe(ctx context.Context, q *usagepb.Request, sum rates) (unobserved []string) {
+	reports, failures := trafficCall.CallAll(ctx, s.cfg.Peers, s.cfg.Peers.Members(), q)
+	for _, report := range reports {
+		for _, r := range report.Children {
+			sum.add(r)
+		}
+	}
+	for id := range failures {
+		unobserved = append(unobserved, s.cfg.NameOf(id))
+	}
+	slices.Sort(unobserved)
+	return unobserved
+}
+
+func (t rates) addTo(report *usagepb.Report, q *usagepb.Request) {
+	for name, r := range t {
+		if name != "" && r.Reads+r.Writes > report.Busiest.GetReads()+report.Busiest.GetWrites() {
+			report.Busiest = r
+			_, r.SingleKey = childOf(q, r.Prefix)
+		}
+	}
+	for _, child := range report.Children {
+		if r := t[string(child.Prefix)]; r != nil {
+			add(child, r)
+			delete(t, string(child.Prefix))
+		}
+	}
+	for _, r := range t {
+		add(report.Rest, r)
+	}
+}

@@ -1,0 +1,116 @@
+package compare
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"braid/cmd/internal/tools/bench"
+)
+
+const (
+	engineDiskMetric    = `braid_mvcc_engine_bytes{kind="disk"}`
+	engineLogicalMetric = `braid_mvcc_engine_bytes{kind="logical"}`
+	flushedMetric       = "braid_mvcc_engine_flushed_bytes_total"
+	compactedMetric     = "braid_mvcc_engine_compacted_bytes_total"
+	removedMetric       = "etcd_debugging_mvcc_db_compaction_keys_total"
+	syncsMetric         = "etcd_disk_wal_fsync_duration_seconds_count"
+	leadersMetric       = "braid_region_leaders"
+	isLeaderMetric      = "etcd_server_is_leader"
+
+	// scrapeTimeout is long, because a saturated node serves its metrics slowly.
+	scrapeTimeout = 30 * time.Second
+)
+
+// nodeSample holds a node's metrics.
+type nodeSample struct {
+	removed, syncs     float64
+	regionsLed         float64
+	leader             bool // of PD, or of etcd
+	hasEngine          bool // false for etcd
+	disk, logical      float64
+	hasWritten         bool // false also for Braid before 0.5
+	flushed, compacted float64
+}
+
+func sampleNode(ctx context.Context, url string) (n nodeSample, err error) {
+	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
+	defer cancel()
+	m, err := scrape(ctx, url, engineDiskMetric, engineLogicalMetric, flushedMetric, compactedMetric, removedMetric, syncsMetric, leadersMetric, isLeaderMetric)
+	if err != nil {
+		return n, err
+	}
+	for _, name := range []string{removedMetric, syncsMetric, isLeaderMetric} {
+		if _, ok := m[name]; !ok {
+			return n, fmt.Errorf("%s lacks the metric %s", url, name)
+		}
+	}
+	n = nodeSample{removed: m[removedMetric], syncs: m[syncsMetric], regionsLed: m[leadersMetric], leader: m[isLeaderMetric] == 1,
+		logical: m[engineLogicalMetric], flushed: m[flushedMetric]}
+	n.disk, n.hasEngine = m[engineDiskMetric]
+	n.compacted, n.hasWritten = m[compactedMetric]
+	return n, nil
+}
+
+// clusterSample is one observation of a trial.
+type clusterSample struct {
+	bench.CycleState
+	nodes       []nodeSample
+	usage       usage
+	machine     machineCPU
+	deviceBytes int64
+	errDevice   error
+	disk        DiskUse // since the previous one
+}
+
+// together reports whether PD's leader leads all regions.
+func (c *clusterSample) together() bool {
+	for _, n := range c.nodes {
+		if n.regionsLed > 0 && !n.leader {
+			return false
+		}
+	}
+	return true
+}
+
+// trialMonitor observes the servers during a trial.
+type trialMonitor struct {
+	servers  *servers
+	cycles   *bench.KubeCycles
+	files    *fileWatch
+	reclaims []reclaimWatch // by node
+	samples  []clusterSample
+}
+
+func newTrialMonitor(s *servers, k *bench.KubeCycles) *trialMonitor {
+	return &trialMonitor{servers: s, cycles: k, files: watchFiles(s.dir), reclaims: make([]reclaimWatch, len(s.state.Nodes))}
+}
+
+func (m *trialMonitor) observe(ctx context.Context, state bench.CycleState) (finished bool, err error) {
+	c := clusterSample{CycleState: state, disk: m.files.take()}
+	c.usage, err = m.servers.processUsage(ctx)
+	if err != nil {
+		return false, err
+	}
+	c.machine, err = readMachineCPU()
+	if err != nil {
+		return false, err
+	}
+	dev, errDevice := deviceOf(m.servers.dir)
+	c.deviceBytes, err = dev.written()
+	c.errDevice = cmp.Or(errDevice, err)
+	finished = true
+	for i, node := range m.servers.state.Nodes {
+		n, err := sampleNode(ctx, node.Client+"/metrics")
+		if err != nil {
+			return false, err
+		}
+		c.nodes = append(c.nodes, n)
+		if !m.reclaims[i].finished(state, n) {
+			finished = false
+		}
+	}
+	m.samples = append(m.samples, c)
+	return finished, nil
+}

@@ -1,0 +1,216 @@
+package compare
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"braid/cmd/internal/tools/bench"
+)
+
+// Names of the table's loads that others refer to.
+const (
+	loadTable   = "table" // all of them
+	loadBarePut = "bare-put"
+	loadBareGet = "bare-get"
+)
+
+const (
+	tablePrefix = "/registry/"
+	tableDigits = 10 // for any number of keys that the options allow
+
+	quietWatches, narrowWatches, wideWatches = 200, 2000, 3
+
+	// tableKubeNodes exceeds the concurrent writes on nine nodes, so that they seldom wait for the same object.
+	tableKubeNodes = 2000
+	tableLargePods = 10_000
+	tableListKeys  = 20_000
+
+	// revokedTTL outlasts any request, and expiringTTL the time from a grant to its put on a saturated cluster.
+	revokedTTL, expiringTTL = 600, 3
+
+	// Writes per second at which the delays are measured without saturation.
+	kubeSteadyRate, largePodsSteadyRate = 200, 50
+	steadyWarmUp                        = 500 * time.Millisecond
+)
+
+// tableGroup is a set of loads that share a cluster, because they write the same keys.
+type tableGroup struct {
+	fill  func(*tableRun, context.Context) error // optional
+	loads []tableLoad
+}
+
+// tableLoad is one row of the table.
+type tableLoad struct {
+	name    string
+	request string // what its rate counts
+	// reference is the load with whose speed-up its own is compared.
+	reference string
+	// clientShare divides the number of clients for expensive requests, which would otherwise wait for many seconds.
+	clientShare int
+	warmUp      time.Duration // beyond the usual
+	send        tableSender
+	// steady, if not nil, measures the delays at a fixed rate.
+	steady tableSender
+}
+
+type tableSender func(*tableRun, context.Context, bench.Options, bench.Observer) (tableSample, error)
+
+// tableSample is what the clients saw of one run.
+type tableSample struct {
+	requests bench.KindReport
+	failed   int64
+	errors   map[string]int64 // by text
+	delays   *bench.KubeDelays
+}
+
+// tableGroups lists the loads in the order in which they run. The first load of a cluster spreads its regions.
+var tableGroups = []tableGroup{
+	{fill: fillWith(readKeys), loads: []tableLoad{
+		{name: loadBarePut, request: "put", reference: loadBarePut, clientShare: 1, send: sendMix(loadPut, writtenKeys)},
+		watchedLoad("quiet-watches", bench.QuietWatches, quietWatches),
+		watchedLoad("narrow-watches", bench.NarrowWatches, narrowWatches),
+		watchedLoad("wide-watches", bench.WideWatches, wideWatches),
+		{name: loadBareGet, request: "get", reference: loadBareGet, clientShare: 1, send: sendMix(loadGet, readKeys)},
+	}},
+	{fill: fillKubernetes(bench.RealisticProfile, tableKubeNodes), loads: []tableLoad{
+		kubeLoad("kubernetes", false, 4, kubeSteadyRate),
+	}},
+	// The scheduler finds another layout for clients on few nodes.
+	{fill: fillKubernetes(bench.RealisticProfile, tableKubeNodes), loads: []tableLoad{
+		kubeLoad("kubernetes-pinned", true, 4, kubeSteadyRate),
+	}},
+	{fill: fillKubernetes(bench.LargePodsProfile, tableLargePods), loads: []tableLoad{
+		kubeLoad("kubernetes-large-pods", false, 30, largePodsSteadyRate),
+	}},
+	{loads: []tableLoad{
+		{name: "lease-revoke", request: "lease", reference: loadBarePut, clientShare: 4, send: sendRevoked},
+		{name: "lease-expire", request: "lease", reference: loadBarePut, clientShare: 6, send: sendExpiring, warmUp: expiringTTL * time.Second},
+	}},
+	{fill: fillWith(listedKeys), loads: []tableLoad{
+		{name: "list", request: "page", reference: loadBareGet, clientShare: 30, send: sendLists},
+	}},
+}
+
+func tableLoads() (loads []tableLoad) {
+	for _, g := range tableGroups {
+		loads = append(loads, g.loads...)
+	}
+	return loads
+}
+
+// tableLoadNames lists the loads that the name "table" stands for.
+func tableLoadNames() (names []string) {
+	for _, l := range tableLoads() {
+		names = append(names, l.name)
+	}
+	return names
+}
+
+// among returns the chosen ones of these loads.
+func (l ScaleLoads) among(loads []tableLoad) []tableLoad {
+	return slices.DeleteFunc(slices.Clone(loads), func(t tableLoad) bool { return !slices.Contains(l, t.name) && !slices.Contains(l, loadTable) })
+}
+
+func tableKeys(dir string, space, step int64) bench.Keys {
+	prefix := tablePrefix + dir
+	return bench.Keys{Prefix: prefix, Size: len(prefix) + tableDigits, Space: space, Step: step}
+}
+
+// objects limits a load's number of objects if the key space is small.
+func (o *ScaleOptions) objects(most int64) int64 { return min(most, o.Keys/scaleReadStep) }
+
+func writtenKeys(o *ScaleOptions) bench.Keys { return tableKeys("items/", o.Keys, 1) }
+func listedKeys(o *ScaleOptions) bench.Keys  { return tableKeys("items/", o.objects(tableListKeys), 1) }
+func readKeys(o *ScaleOptions) bench.Keys {
+	return tableKeys("items/", o.Keys/scaleReadStep, scaleReadStep)
+}
+
+func keyLoad(kind string, keys bench.Keys) bench.Load {
+	return bench.Load{Name: kind, Mix: []bench.Share{one(kind)}, Keys: keys, ValueSize: scaleValueSize, RangeKeys: 1}
+}
+
+func fillWith(keys func(*ScaleOptions) bench.Keys) func(*tableRun, context.Context) error {
+	return func(t *tableRun, ctx context.Context) error {
+		return bench.Fill(ctx, t.servers.target(), keyLoad(loadPut, keys(t.opts)), t.show)
+	}
+}
+
+// send runs a load through the load runner.
+func (t *tableRun) send(ctx context.Context, load bench.Load, run bench.Options, observe bench.Observer) (tableSample, *bench.Report, error) {
+	rep, err := bench.Run(ctx, t.servers.target(), load, run, observe)
+	if err != nil {
+		return tableSample{}, nil, err
+	}
+	return tableSample{requests: rep.Kind(load.Name), failed: rep.Failed(), errors: rep.Errors}, rep, nil
+}
+
+func sendMix(kind string, keys func(*ScaleOptions) bench.Keys) tableSender {
+	return func(t *tableRun, ctx context.Context, run bench.Options, observe bench.Observer) (tableSample, error) {
+		sample, _, err := t.send(ctx, keyLoad(kind, keys(t.opts)), run, observe)
+		return sample, err
+	}
+}
+
+func workload(w bench.Workload, keys bench.Keys, ttl int64) bench.Load {
+	return bench.Load{Name: "request", Workload: w, Keys: keys, ValueSize: scaleValueSize, RangeKeys: 1, LeaseTTL: ttl}
+}
+
+func watchedLoad(name string, watch func(int) bench.Workload, watches int) tableLoad {
+	send := func(t *tableRun, ctx context.Context, run bench.Options, observe bench.Observer) (tableSample, error) {
+		sample, _, err := t.send(ctx, workload(watch(watches), writtenKeys(t.opts), 0), run, observe)
+		return sample, err
+	}
+	return tableLoad{name: name, request: "put", reference: loadBarePut, clientShare: 1, send: send}
+}
+
+func sendRevoked(t *tableRun, ctx context.Context, run bench.Options, observe bench.Observer) (tableSample, error) {
+	sample, _, err := t.send(ctx, workload(bench.RevokedLeases(), writtenKeys(t.opts), revokedTTL), run, observe)
+	return sample, err
+}
+
+// sendExpiring counts no more leases than expired in the measured time.
+func sendExpiring(t *tableRun, ctx context.Context, run bench.Options, observe bench.Observer) (tableSample, error) {
+	sample, rep, err := t.send(ctx, workload(bench.ExpiringLeases(), writtenKeys(t.opts), expiringTTL), run, observe)
+	if err != nil {
+		return sample, err
+	}
+	if expired := rep.Events(); expired.Count < sample.requests.Count {
+		sample.requests.Count, sample.requests.PerSecond = expired.Count, expired.PerSecond
+	}
+	return sample, nil
+}
+
+func sendLists(t *tableRun, ctx context.Context, run bench.Options, observe bench.Observer) (tableSample, error) {
+	sample, _, err := t.send(ctx, workload(bench.PagedLists(), listedKeys(t.opts), 0), run, observe)
+	return sample, err
+}
+
+// fillKubernetes creates a control plane with one pod per node. It compacts once in each measured time, so that the
+// store stops growing and every sample has the same work.
+func fillKubernetes(profile bench.KubeProfile, nodes int64) func(*tableRun, context.Context) error {
+	return func(t *tableRun, ctx context.Context) (err error) {
+		o := bench.DefaultKubeOptions()
+		o.Profile, o.Nodes, o.PodsPerNode = profile, int(t.opts.objects(nodes)), 1
+		o.Prefix, o.Timeout, o.Progress = tablePrefix, scaleTimeout, t.show
+		o.NoPrevKV = true
+		t.plane, err = bench.NewControlPlane(t.servers.target(), o)
+		if err != nil {
+			return err
+		}
+		return t.plane.Populate(ctx)
+	}
+}
+
+func kubeLoad(name string, pinned bool, clientShare int, steadyRate float64) tableLoad {
+	at := func(rate float64) tableSender {
+		return func(t *tableRun, ctx context.Context, run bench.Options, observe bench.Observer) (tableSample, error) {
+			m, err := t.plane.Measure(ctx, bench.KubeRun{Pinned: pinned, Clients: run.Clients, Rate: rate, WarmUp: run.WarmUp, Duration: run.Duration}, observe)
+			if err != nil {
+				return tableSample{}, err
+			}
+			return tableSample{requests: m.Writes, failed: m.Failed, errors: m.Errors, delays: &m.Delays}, nil
+		}
+	}
+	return tableLoad{name: name, request: "write", reference: loadBarePut, clientShare: clientShare, send: at(0), steady: at(steadyRate)}
+}

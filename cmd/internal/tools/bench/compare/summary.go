@@ -1,0 +1,448 @@
+package compare
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+
+	"braid/cmd/internal/server/admin"
+	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/tools/bench"
+)
+
+// Summary is the suite of the published table. docs/bench/README.md describes its method.
+const Summary = "summary"
+
+const (
+	sectionRealistic  = "Kubernetes control plane, realistic profile"
+	sectionKubernetes = "Kubernetes control plane"
+	sectionUncached   = "throughput over all keys (higher is better)"
+	sectionCached     = "throughput within the caches (higher is better)"
+	sectionLatency    = "latency (lower is better)"
+	sectionCost       = "cost (lower is better)"
+
+	unitCount = "count"
+	// backgroundRate is the puts per second beside counts and watches.
+	backgroundRate = 1000
+)
+
+var sectionOrder = []string{sectionRealistic, sectionKubernetes, sectionUncached, sectionCached, sectionCloud, sectionLatency, sectionCost}
+
+func summarySuite() []stage {
+	// Reads follow the writes, so that they do not see a freshly loaded store. Light loads follow a restart: after a
+	// heavy one, leaders stay spread for a minute.
+	stages := []stage{
+		{name: "puts", about: "puts of 1,000 clients, to all keys and to a cached few", measure: summaryPuts},
+		{name: "txn", about: "transactions over regions", measure: summaryTxns},
+		{name: "disk", about: "bytes that the stages puts and txn wrote to the device", passive: true, measure: deviceBytes},
+		{name: "gets", about: "linearizable gets of 1,000 clients, of all keys and of a cached few, and of 16 clients", measure: summaryGets},
+		{name: "list", about: "paged lists", measure: pagedLists},
+		{name: "count", about: "counts of new ranges during writes, and one repeated count", measure: summaryCounts},
+		{name: "memory", about: "memory and regions after the stages above", passive: true, measure: footprint},
+		{name: "start", about: "bulk load, and restart after kill -9", restarted: true, measure: startTimes},
+		{name: "latency", about: "puts and gets of one client, at each node, and puts of 16", restarted: true, measure: loneClient},
+		{name: "watch", about: "watch latency at 1,000 puts/s", restarted: true, measure: watchLatency},
+		{name: "first-count", about: "counts of keys that no count or list has covered, during writes", restarted: true, measure: firstCounts},
+	}
+	for i := range stages {
+		st := &stages[i]
+		st.group, st.life, st.space, st.flags, st.prepare = "store", alternating, keySpace, evenRegions, bulkLoad
+	}
+	kubernetes := []stage{
+		kubernetesStage("kubernetes-realistic", bench.RealisticProfile, fresh, largestRealisticCluster),
+		kubernetesStage("kubernetes", bench.ChurnProfile, resumed, largestChurnCluster),
+	}
+	return slices.Concat(kubernetes, stages, cloudStages())
+}
+
+// summaryData describes the sizes. The picture shows the first line.
+func (p params) summaryData() string {
+	compactions := "two compactions"
+	if p.Kube.CompactOnce {
+		compactions = "one compaction of that much history"
+	}
+	text := fmt.Sprintf("%s keys with %s-byte random values in %d regions; Kubernetes runs on its own data.\n"+
+		"All systems keep running, and take turns at each stage.\n"+
+		"Puts, gets, transactions and lists send a fixed number of requests; counts and watches last %s.\n"+
+		"The cloud rows use %s keys, and add %s to every sync and %s to a round trip between peers.\n"+
+		"Kubernetes trials of the churn profile last at least %s with %s. Searches stop within %.3g%%.",
+		commas(p.Keys), commas(int64(p.ValueSize)), p.Regions, p.Duration/2, commas(cloudSpace(p)), p.Cloud.Sync, p.Cloud.RoundTrip, p.Kube.Duration, compactions, 100*p.Kube.Precision)
+	if p.Kube.Duration < fairTrialMin {
+		text += "\nTrials this short favour Braid: they may end before it removes compacted versions."
+	}
+	return text + "\n" + p.Trials.String()
+}
+
+func commas(n int64) string {
+	if n < 1000 {
+		return strconv.FormatInt(n, 10)
+	}
+	return fmt.Sprintf("%s,%03d", commas(n/1000), n%1000)
+}
+
+// sized is a load of one kind over all keys, with the configured value size.
+func (s *side) sized(kind string) bench.Load {
+	l := s.load(one(kind))
+	l.ValueSize = s.ValueSize
+	return l
+}
+
+// cached is a load of few enough keys, from all regions, that a warm-up brings them into every cache.
+func (s *side) cached(kind string) bench.Load {
+	l := s.sized(kind)
+	l.Keys.Space, l.Keys.Step = keysMin, s.space/keysMin
+	return l
+}
+
+// options spread clients evenly over the nodes, about ten to a connection.
+func (s *side) options(clients int, d time.Duration) bench.Options {
+	return bench.Options{Clients: clients, Connections: max(clients/10/s.nodes, 1) * s.nodes, WarmUp: d / 3, Duration: d, Timeout: 10 * time.Second, Seed: rand.Uint64()}
+}
+
+func (s *side) send(ctx context.Context, l bench.Load, o bench.Options) (*result, error) {
+	return s.sendTo(ctx, s.target(), l, o)
+}
+
+func (s *side) sendTo(ctx context.Context, target bench.Target, l bench.Load, o bench.Options) (*result, error) {
+	r, err := s.observe(ctx, s.processUsage, func(ob bench.Observer) (*bench.Report, error) { return bench.Run(ctx, target, l, o, ob) })
+	if err == nil && r.Failed() > 0 {
+		s.note(fmt.Sprintf("%s: errors: %v", l.Name, r.Errors))
+	}
+	return r, err
+}
+
+// throughput is a row of successful requests per second. A row with a goal is in the picture.
+func (r *result) throughput(section, name string, goal float64) value {
+	return value{section: section, name: name, unit: "/s", value: r.perSecond(), higher: true, goal: goal, headline: goal > 0,
+		failed: r.Failed(), generatorLimited: r.generatorCPU > r.cpu, reads: r.reads}
+}
+
+// saturated gives the throughput, p99 and CPU of a load over all keys.
+func (r *result) saturated(request, name string, goal float64) []value {
+	return []value{
+		r.throughput(sectionUncached, name, goal),
+		{section: sectionLatency, name: fmt.Sprintf("%s p99, %s clients", request, commas(int64(r.Clients))), unit: "ms", value: r.Kinds[0].Latency.P99, reads: r.reads},
+		{section: sectionCost, name: "server CPU per " + request, unit: "µs", value: 1000 * r.cpuPer1000(r.count()), reads: r.reads},
+	}
+}
+
+func bulkLoad(ctx context.Context, s *side) error {
+	v := value{section: sectionUncached, name: "keys loaded in bulk (one run)", unit: "/s", higher: true}
+	began, before, reported := time.Now(), s.readCounter(), 0.0
+	if err := bench.Fill(ctx, s.target(), s.sized("put"), func(p bench.Progress) {
+		s.show(p)
+		if v.failed += p.Failed; p.Done >= reported+0.25 {
+			reported += 0.25
+			s.note(fmt.Sprintf("%.0f%% loaded, %d retries", 100*reported, v.failed))
+		}
+	}); err != nil {
+		return err
+	}
+	v.value, v.reads = float64(s.space)/time.Since(began).Seconds(), s.readCounter().since(before)
+	// etcd replays up to 10,000 entries at a restart and keeps them in memory. They should not be bulk transactions.
+	o := s.options(500, 0)
+	o.Count = min(12_000, s.space/10)
+	r, err := s.send(ctx, s.sized("put"), o)
+	if err != nil {
+		return err
+	}
+	v.failed += r.Failed()
+	s.loaded = []value{v}
+	return s.settle(ctx, longSettle*s.Settle)
+}
+
+func startTimes(_ context.Context, s *side) ([]value, error) {
+	values := append([]value{{section: sectionCost, name: "restart of all nodes after kill -9", unit: "s", value: s.turn.restart.Seconds(), reads: s.turn.restartReads}}, s.loaded...)
+	s.loaded = nil
+	return values, nil
+}
+
+func loneClient(ctx context.Context, s *side) ([]value, error) {
+	get, err := s.atEachNode(ctx, s.job(s.sized("get"), 1, 0.001), sectionUncached, "linearizable gets, one client")
+	if err != nil {
+		return nil, err
+	}
+	put, err := s.atEachNode(ctx, s.job(s.sized("put"), 1, 0.001), sectionUncached, "puts, one client")
+	if err != nil {
+		return nil, err
+	}
+	put.goal, put.headline = 1, true
+	few, err := s.complete(ctx, s.job(s.sized("put"), 16, 0.02))
+	if err != nil {
+		return nil, err
+	}
+	return []value{put, get, few.throughput(sectionUncached, "puts, 16 clients", 1.2)}, nil
+}
+
+func watchLatency(ctx context.Context, s *side) ([]value, error) {
+	l, o := s.sized("put"), s.options(100, s.Duration/2)
+	l.Watchers, l.WatchParts, o.Rate, o.Clients = 100, 100, backgroundRate, backgroundRate
+	r, err := s.send(ctx, l, o)
+	if err != nil {
+		return nil, err
+	}
+	lag := r.Kind("watch event").Latency
+	if lag.Max == 0 {
+		return nil, errors.New("no event arrived in time")
+	}
+	return []value{
+		{section: sectionLatency, name: "watch latency p50 at 1,000 puts/s", unit: "ms", value: lag.P50, failed: r.Failed() + r.Unsent, headline: true},
+		{section: sectionLatency, name: "watch latency p99 at 1,000 puts/s", unit: "ms", value: lag.P99},
+	}, nil
+}
+
+// write completes a job and accounts for its bytes. Revisions count its requests, warm-up included.
+func (s *side) write(ctx context.Context, j job, keysPerRequest int) (r *result, err error) {
+	before, err := s.revision(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.countDeviceBytes(func() error {
+		if r, err = s.complete(ctx, j); err != nil {
+			return err
+		}
+		return s.settle(ctx, longSettle*s.Settle)
+	}); err != nil {
+		return nil, err
+	}
+	after, err := s.revision(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.turn.payloadBytes += (after - before) * int64(keysPerRequest*(j.load.Keys.Size+j.load.ValueSize))
+	return r, nil
+}
+
+func (s *side) revision(ctx context.Context) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, goneTimeout)
+	defer cancel()
+	conns, err := s.dial(ctx, 1)
+	if err != nil {
+		return 0, err
+	}
+	defer bench.CloseAll(conns)
+	resp, err := conns[0].Get(ctx, "\x00")
+	if err != nil {
+		return 0, err
+	}
+	return resp.Header.Revision, nil
+}
+
+func summaryPuts(ctx context.Context, s *side) ([]value, error) {
+	j := s.job(s.cached("put"), 1000, 0.04)
+	j.warmUp = j.requests / 2 // a load after idle time grows heaps and stacks
+	few, err := s.write(ctx, j, 1)
+	if err != nil {
+		return nil, err
+	}
+	j = s.job(s.sized("put"), 1000, 0.2)
+	j.warmUp = 0
+	all, err := s.write(ctx, j, 1)
+	if err != nil {
+		return nil, err
+	}
+	memory, err := s.meanMemory("memory per node after the puts", anonymousMemory)
+	if err != nil {
+		return nil, err
+	}
+	return append(all.saturated("put", "puts, 1,000 clients", 1.5), few.throughput(sectionCached, "puts to 1,000 keys, 1,000 clients", 0), memory), nil
+}
+
+// crossRegion is a load of transactions over several regions.
+func (s *side) crossRegion() bench.Load {
+	l := s.sized("txn")
+	l.TxnKeys, l.TxnParts = 10, 5
+	return l
+}
+
+func (s *side) crossRegionName() string {
+	l := s.crossRegion()
+	return fmt.Sprintf("transactions of %d puts over %d regions", l.TxnKeys, min(l.TxnParts, s.Regions))
+}
+
+func summaryTxns(ctx context.Context, s *side) ([]value, error) {
+	l := s.crossRegion()
+	r, err := s.write(ctx, s.job(l, 100, 0.015), l.TxnKeys)
+	if err != nil {
+		return nil, err
+	}
+	return r.saturated("transaction", s.crossRegionName()+", 100 clients", 1.1), nil
+}
+
+// deviceBytes reports the round's writes. They flush about as much of earlier writes as they leave in memory.
+func deviceBytes(_ context.Context, s *side) ([]value, error) {
+	if s.turn.deviceErr != nil {
+		return nil, s.turn.deviceErr
+	}
+	if s.turn.payloadBytes == 0 {
+		return nil, errors.New("nothing was written: run the stage puts or txn too")
+	}
+	return []value{{section: sectionCost, name: "bytes written to the device per byte put", unit: "B", headline: true,
+		value: float64(s.turn.deviceBytes) / float64(s.turn.payloadBytes)}}, nil
+}
+
+func summaryGets(ctx context.Context, s *side) ([]value, error) {
+	few, err := s.complete(ctx, s.job(s.cached("get"), 1000, 0.1))
+	if err != nil {
+		return nil, err
+	}
+	j := s.job(s.sized("get"), 1000, 0.1)
+	j.warmUp = j.requests // refills a block cache, from which LSM compaction drops what it rewrites
+	all, err := s.complete(ctx, j)
+	if err != nil {
+		return nil, err
+	}
+	memory, err := s.meanMemory("memory per node after the gets", anonymousMemory)
+	if err != nil {
+		return nil, err
+	}
+	light, err := s.complete(ctx, s.job(s.sized("get"), 16, 0.015))
+	if err != nil {
+		return nil, err
+	}
+	return append(all.saturated("get", "linearizable gets, 1,000 clients", 1.2), light.throughput(sectionUncached, "linearizable gets, 16 clients", 0),
+		few.throughput(sectionCached, "linearizable gets of 1,000 keys, 1,000 clients", 1.2), memory), nil
+}
+
+func pagedLists(ctx context.Context, s *side) ([]value, error) {
+	l := s.sized("list")
+	l.RangeKeys = min(10_000, s.space/10)
+	r, err := s.complete(ctx, s.job(l, 4, 0.0001))
+	if err != nil {
+		return nil, err
+	}
+	return []value{r.throughput(sectionUncached, fmt.Sprintf("lists of %s keys in pages of %d, 4 clients", commas(l.RangeKeys), l.Page), 2)}, nil
+}
+
+// firstCounts misses Braid's key count cache, which is empty after the restart. Each node counts other keys, once.
+func firstCounts(ctx context.Context, s *side) ([]value, error) {
+	conns, err := s.dial(ctx, s.nodes)
+	if err != nil {
+		return nil, err
+	}
+	defer bench.CloseAll(conns)
+	keys, size := s.sized("count").Keys, s.space/5
+	var took time.Duration
+	writes, err := s.duringPuts(ctx, s.backgroundPuts(s.Duration/6), func() error {
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+		defer cancel()
+		began := time.Now()
+		for i, conn := range conns {
+			first := int64(i) * size
+			resp, err := conn.Get(ctx, keys.Key(first), clientv3.WithRange(keys.Key(first+size)), clientv3.WithCountOnly())
+			if err != nil {
+				return err
+			}
+			if resp.Count != size {
+				return fmt.Errorf("counted %d keys instead of %d", resp.Count, size)
+			}
+		}
+		took = time.Since(began)
+		return nil
+	})
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return nil, err
+	}
+	return []value{{section: sectionUncached, name: fmt.Sprintf("first counts of %s keys during writes", commas(size)), unit: "/s",
+		value: float64(len(conns)) / took.Seconds(), higher: true, goal: 1, headline: true, failed: writes.Failed()}}, nil
+}
+
+// summaryCounts draws new bounds for each count, but earlier counts have covered most keys between them.
+func summaryCounts(ctx context.Context, s *side) (values []value, err error) {
+	l := s.sized("count")
+	writes, err := s.duringPuts(ctx, s.backgroundPuts(0), func() error {
+		for _, c := range []struct {
+			keys int64
+			goal float64
+		}{{s.space / 5, 1}, {s.space / 100, 0}} {
+			l.RangeKeys = c.keys
+			r, err := s.send(ctx, l, s.options(s.nodes, s.Duration/2))
+			if err != nil {
+				return err
+			}
+			values = append(values, r.throughput(sectionCached, fmt.Sprintf("cached counts of a new range of %s keys during writes", commas(c.keys)), c.goal))
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	values = append(values, value{section: sectionLatency, name: "put p99 at 1,000 puts/s during counts", unit: "ms", value: writes.Kind("put").Latency.P99, failed: writes.Failed()})
+	l.RangeKeys = s.space
+	r, err := s.send(ctx, l, s.options(s.nodes, s.Duration/2))
+	if err != nil {
+		return values, err
+	}
+	return append(values, r.throughput(sectionCached, fmt.Sprintf("the same count of %s keys, no writes", commas(s.space)), 0)), nil
+}
+
+func (s *side) backgroundPuts(warmUp time.Duration) bench.Options {
+	o := s.options(100, 0)
+	o.Clients = backgroundRate // keeps the rate up to a second of latency
+	o.Rate, o.WarmUp = backgroundRate, warmUp
+	return o
+}
+
+// duringPuts measures puts for as long as work runs.
+func (s *side) duringPuts(ctx context.Context, o bench.Options, work func() error) (*bench.Report, error) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	o.Duration = 24 * time.Hour
+	var worker errgroup.Group
+	rep, err := bench.Run(ctx, s.target(), s.sized("put"), o, bench.Observer{Begin: func() error {
+		worker.Go(func() error { defer stop(); return work() })
+		return nil
+	}})
+	return rep, errors.Join(err, worker.Wait())
+}
+
+// anonymousMemory is the field of /proc/PID/status that leaves out file pages.
+const anonymousMemory = "RssAnon"
+
+// meanMemory is a row with the nodes' mean of a field of /proc/PID/status.
+func (s *side) meanMemory(name, field string) (value, error) {
+	v := value{section: sectionCost, name: name, unit: "MiB"}
+	for _, n := range s.state.Nodes {
+		bytes, err := processMemory(n.Process.PID, field)
+		if err != nil {
+			return value{}, err
+		}
+		v.value += float64(bytes) / mib / float64(s.nodes)
+	}
+	return v, nil
+}
+
+// footprint reports anonymous memory first: etcd's RSS includes its mapped database, while Braid's
+// excludes the page cache that it reads through.
+func footprint(ctx context.Context, s *side) ([]value, error) {
+	anonymous, errAnonymous := s.meanMemory("memory per node, without file pages", anonymousMemory)
+	peak, errPeak := s.meanMemory("peak RSS per node, with mapped files", "VmHWM")
+	if err := errors.Join(errAnonymous, errPeak); err != nil {
+		return nil, err
+	}
+	anonymous.headline = true
+	values := []value{anonymous, peak}
+	if s.system.Name != Multi {
+		return values, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, goneTimeout)
+	defer cancel()
+	conns, err := s.dial(ctx, 1)
+	if err != nil {
+		return values, err
+	}
+	defer bench.CloseAll(conns)
+	regions := value{section: sectionCost, name: "regions at the end of a round", unit: unitCount}
+	if err := admin.EachRegion(ctx, adminpb.NewAdminClient(conns[0].ActiveConnection()), false, func(*adminpb.Region) error { regions.value++; return nil }); err != nil {
+		return values, err
+	}
+	return append(values, regions), nil
+}
