@@ -102,7 +102,7 @@ func BenchmarkApply(b *testing.B) {
 			h := newHost(1, desc, nil)
 			h.cfg.Engine = engine.store
 			p := InitialPosition(desc, 1)
-			r, err := NewReplica(Config{Replica: 1, Engine: engine.store, Position: p, Order: h.stream, Wake: func() {}, Fatal: func(err error) { b.Fatal(err) }})
+			r, err := NewReplica(Config{Replica: 1, Level: currentLevel, Engine: engine.store, Position: p, Order: h.stream, Wake: func() {}, Fatal: func(err error) { b.Fatal(err) }})
 			must(err)
 			h.r = r
 			h.work()
@@ -141,7 +141,7 @@ func BenchmarkWritePath(b *testing.B) {
 	desc.Span = mvcc.Span{}
 	h := newHost(1, desc, nil)
 	o := newFakeOrder(&desc)
-	r, err := NewReplica(Config{Replica: 1, Engine: nullStore{}, Position: InitialPosition(desc, 1), Order: h.stream, Wake: func() {}, Fatal: func(err error) { b.Fatal(err) }})
+	r, err := NewReplica(Config{Replica: 1, Level: currentLevel, Engine: nullStore{}, Position: InitialPosition(desc, 1), Order: h.stream, Wake: func() {}, Fatal: func(err error) { b.Fatal(err) }})
 	must(err)
 	h.r = r
 	h.lead(6)

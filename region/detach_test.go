@@ -6,10 +6,8 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/mvcc"
-	"braid/raftstore"
 	"braid/region/regionpb"
 )
 
@@ -78,112 +76,53 @@ func (r *result) deleted() *pb.DeleteRangeResponse {
 	return r.resp.Responses[0].GetResponseDeleteRange()
 }
 
-// TestLongCommandIsEvaluatedBesideTheGroup: a deletion that looks at more keys than a turn has is
-// parked, and so is its application; what comes meanwhile waits behind it and sees it.
-func TestLongCommandIsEvaluatedBesideTheGroup(t *testing.T) {
+// A deletion that looks at more keys than a turn allows is left to the router, which repeats it with bulk effects.
+func TestLongCommandIsRefused(t *testing.T) {
 	l := newLone(t, nil)
 	l.load(40)
-	l.park = true
 	last := l.log.LastIndex()
 	del := l.write(deleteAll())
-	if l.parked == nil || l.log.LastIndex() != last {
-		t.Fatalf("not parked; the log is at %d, was at %d", l.log.LastIndex(), last)
+	if del.n != 1 || !errors.Is(del.err, regionpb.ErrorOf(regionpb.Large)) || l.log.LastIndex() != last {
+		t.Fatalf("%d responses: %v, %v; the log went from %d to %d", del.n, del.resp, del.err, last, l.log.LastIndex())
+	}
+	if l.r.ov.len() != 0 || len(l.r.ov.log) != 0 {
+		t.Fatalf("the overlay holds %d keys, %d writes to undo", l.r.ov.len(), len(l.r.ov.log))
+	}
+	get := l.write(&pb.TxnRequest{Success: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: []byte("k000")})}})
+	l.settle()
+	if get.n != 1 || get.err != nil || get.resp.Responses[0].GetResponseRange().Count != 1 {
+		t.Fatalf("the read behind it: %d responses: %v, %v", get.n, get.resp, get.err)
+	}
+}
+
+// A write that comes while a large item is being applied waits for it, and sees it.
+func TestLargeItemIsAppliedOutsideTheWorker(t *testing.T) {
+	l := newLone(t, func(c *Config) { c.Limits.TurnKeysMax = 1000 })
+	l.load(100)
+	l.park = true
+	del := l.write(deleteAll())
+	l.settle()
+	if l.parked == nil || del.n != 0 {
+		t.Fatal("the deletion was applied in the worker")
 	}
 	get := l.write(&pb.TxnRequest{Success: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})}})
 	l.unpark()
-	if l.log.LastIndex() == last {
-		t.Fatal("the deletion was not proposed")
-	}
 	l.settle()
-	if l.parked == nil || del.n != 0 {
-		t.Fatal("the deletion was not applied beside the group")
-	}
-	l.unpark()
-	for range 3 {
-		l.settle()
-	}
-	if del.n != 1 || del.err != nil || del.deleted().Deleted != 40 || len(del.deleted().PrevKvs) != 40 {
-		t.Fatalf("%d answers to the deletion: %v, %v", del.n, del.resp, del.err)
+	if del.n != 1 || del.err != nil || del.deleted().Deleted != 100 || len(del.deleted().PrevKvs) != 100 {
+		t.Fatalf("%d responses to the deletion: %v, %v", del.n, del.resp, del.err)
 	}
 	if get.n != 1 || get.err != nil || get.resp.Responses[0].GetResponseRange().Count != 0 {
-		t.Fatalf("the read behind it: %d answers: %v, %v", get.n, get.resp, get.err)
+		t.Fatalf("the read behind it: %d responses: %v, %v", get.n, get.resp, get.err)
 	}
 	if n, err := l.store.Count(mvcc.Span{Start: []byte("k"), End: []byte("l")}, mvcc.Latest); err != nil || n != 0 {
 		t.Fatalf("%d keys are left, %v", n, err)
 	}
 }
 
-// TestLongCommandOfAnotherTerm: leadership that ends while a command is evaluated beside the group
-// ends the command; nothing of it is left, also when the replica leads again before it is told.
-func TestLongCommandOfAnotherTerm(t *testing.T) {
-	for _, again := range []bool{false, true} {
-		t.Run(fmt.Sprint(again), func(t *testing.T) {
-			l := newLone(t, nil)
-			l.load(40)
-			l.park = true
-			del := l.write(deleteAll())
-			if again {
-				l.log.role = raftstore.Role{Term: 8, Leader: 1, Leading: true, Open: l.log.LastIndex() + 1}
-				l.log.put(&raftpb.Entry{Term: new(uint64(8)), Index: new(l.log.role.Open)})
-				role := l.log.role
-				l.turn(&role, nil)
-			} else {
-				l.follow(7, 2)
-			}
-			l.park = false
-			last := l.log.LastIndex()
-			l.unpark()
-			if again {
-				for range 4 {
-					l.settle()
-				}
-				if del.n != 1 || del.err != nil || del.deleted().Deleted != 40 {
-					t.Fatalf("%d answers: %v, %v", del.n, del.resp, del.err)
-				}
-			} else {
-				var re *regionpb.Error
-				if del.n != 1 || !errors.As(del.err, &re) || re.Code != regionpb.NotLeader || l.log.LastIndex() != last {
-					t.Fatalf("%d answers: %v, %v; the log went from %d to %d", del.n, del.resp, del.err, last, l.log.LastIndex())
-				}
-			}
-			if l.r.ov.len() != 0 || len(l.r.ov.log) != 0 {
-				t.Fatalf("the overlay holds %d keys, %d writes to undo", l.r.ov.len(), len(l.r.ov.log))
-			}
-		})
-	}
-}
-
-// TestUndecidedLongCommandWaits: a long command whose compare has to wait for a number (E4) is not
-// evaluated again and again until there is one.
-func TestUndecidedLongCommandWaits(t *testing.T) {
-	l := newLone(t, nil)
-	l.load(40)
-	first := l.write(putTxn("k000", "new")) // pending
-	before := l.detached
-	txn := deleteAll()
-	txn.Compare = []*pb.Compare{{
-		Key: []byte("k"), RangeEnd: []byte("l"), Target: pb.Compare_MOD, Result: pb.Compare_NOT_EQUAL,
-		TargetUnion: &pb.Compare_ModRevision{ModRevision: 1000},
-	}}
-	del := l.write(txn)
-	for range 5 {
-		l.work()
-	}
-	if n := l.detached - before; n != 1 {
-		t.Fatalf("evaluated %d times", n)
-	}
-	for range 4 {
-		l.settle()
-	}
-	if first.n != 1 || del.n != 1 || del.err != nil || !del.resp.Succeeded || del.deleted().Deleted != 40 {
-		t.Fatalf("%d answers: %v, %v", del.n, del.resp, del.err)
-	}
-}
-
 // TestLongCommandsMemoryIsGivenBack: what a deletion of very many keys needs is not kept.
 func TestLongCommandsMemoryIsGivenBack(t *testing.T) {
 	const n = undoKeptMax + 1
-	l := newLone(t, func(c *Config) { c.Limits = DefaultLimits })
+	l := newLone(t, func(c *Config) { c.Limits = Limits{TurnKeysMax: 2 * n} })
 	for i := 0; i < n; i += 1024 {
 		txn := new(pb.TxnRequest)
 		for j := i; j < min(i+1024, n); j++ {
@@ -199,9 +138,6 @@ func TestLongCommandsMemoryIsGivenBack(t *testing.T) {
 	if del.n != 1 || del.err != nil || del.deleted().Deleted != n {
 		t.Fatalf("%d answers: %v", del.n, del.err)
 	}
-	if l.detached == 0 {
-		t.Fatal("it was evaluated in a turn")
-	}
 	if c := cap(l.r.ov.log); c > undoKeptMax {
 		t.Errorf("the overlay keeps room for %d writes", c)
 	}
@@ -214,11 +150,10 @@ func TestLongCommandsMemoryIsGivenBack(t *testing.T) {
 }
 
 // TestTurnsKeysAreShared: commands that are short alone share what a turn has, and none of them is
-// evaluated beside the group.
+// refused.
 func TestTurnsKeysAreShared(t *testing.T) {
 	l := newLone(t, nil)
 	l.load(6)
-	before := l.detached
 	var all []*result
 	for range 4 {
 		res := new(result)
@@ -234,9 +169,6 @@ func TestTurnsKeysAreShared(t *testing.T) {
 		if res.n != 1 || res.err != nil || res.resp.Responses[0].GetResponseRange().Count != 6 {
 			t.Fatalf("command %d: %d answers: %v, %v", i, res.n, res.resp, res.err)
 		}
-	}
-	if l.detached != before {
-		t.Fatalf("%d were detached", l.detached-before)
 	}
 }
 
@@ -283,35 +215,22 @@ func TestFloorInAStalledEngine(t *testing.T) {
 	}
 }
 
-// TestCommandTooLargeForAnEntry: a command whose changes would fit into no message to a follower is
-// refused for good, evaluated beside the group or in a turn, and leaves nothing behind.
+// A command whose changes would fit into no message to a follower is refused for good, and leaves nothing behind.
 func TestCommandTooLargeForAnEntry(t *testing.T) {
-	for _, detached := range []bool{false, true} {
-		t.Run(fmt.Sprint(detached), func(t *testing.T) {
-			l := newLone(t, func(c *Config) {
-				c.Limits.CommandBytesMax = 200
-				if !detached {
-					c.Limits.TurnKeysMax = 1000
-				}
-			})
-			l.load(60)
-			last, before := l.log.LastIndex(), l.detached
-			del := l.write(deleteAll())
-			l.settle()
-			if del.n != 1 || !errors.Is(del.err, regionpb.ErrorOf(regionpb.TooLarge)) || l.log.LastIndex() != last {
-				t.Fatalf("%d answers: %v, %v; the log went from %d to %d", del.n, del.resp, del.err, last, l.log.LastIndex())
-			}
-			if got := l.detached > before; got != detached {
-				t.Fatalf("evaluated beside the group: %v", got)
-			}
-			// The size of an answer does not count, and the keys are all there.
-			get := l.write(&pb.TxnRequest{Success: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}), putOp(&pb.PutRequest{Key: []byte("k000")})}})
-			for range 3 {
-				l.settle()
-			}
-			if get.n != 1 || get.err != nil || get.resp.Responses[0].GetResponseRange().Count != 60 {
-				t.Fatalf("%d answers to the read: %v, %v", get.n, get.resp, get.err)
-			}
-		})
+	l := newLone(t, func(c *Config) { c.Limits.CommandBytesMax, c.Limits.TurnKeysMax = 200, 1000 })
+	l.load(60)
+	last := l.log.LastIndex()
+	del := l.write(deleteAll())
+	l.settle()
+	if del.n != 1 || !errors.Is(del.err, regionpb.ErrorOf(regionpb.TooLarge)) || l.log.LastIndex() != last {
+		t.Fatalf("%d answers: %v, %v; the log went from %d to %d", del.n, del.resp, del.err, last, l.log.LastIndex())
+	}
+	// The size of an answer does not count, and the keys are all there.
+	get := l.write(&pb.TxnRequest{Success: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}), putOp(&pb.PutRequest{Key: []byte("k000")})}})
+	for range 3 {
+		l.settle()
+	}
+	if get.n != 1 || get.err != nil || get.resp.Responses[0].GetResponseRange().Count != 60 {
+		t.Fatalf("%d answers to the read: %v, %v", get.n, get.resp, get.err)
 	}
 }

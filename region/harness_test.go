@@ -30,6 +30,7 @@ type fakeLog struct {
 	truncated uint64
 	reads     [][]byte
 	detached  func() // runs when the test says so
+	stuck     bool   // the followers apply nothing
 }
 
 func (f *fakeLog) Term() uint64                 { return f.role.Term }
@@ -46,6 +47,23 @@ func (f *fakeLog) Detach(fn func())             { f.detached = fn }
 func (f *fakeLog) ConfState() *raftpb.ConfState { return &raftpb.ConfState{} }
 func (f *fakeLog) Checkpoint(uint64, uint64, []byte) {
 	panic("a region writes no checkpoints")
+}
+
+func (f *fakeLog) StoreOf(r raftid.ReplicaID) (raftid.StoreID, bool) {
+	return raftid.StoreID(9 + r), true
+}
+func (f *fakeLog) PollPeers() raftstore.Poll { return raftstore.Poll{} }
+func (f *fakeLog) ProposeConfChange(raftstore.ConfChange) (uint64, error) {
+	panic("tests of configuration changes run real groups")
+}
+
+func (f *fakeLog) PollResult(raftstore.Poll) (peers []raftstore.PeerProgress, final bool) {
+	for _, p := range testDesc.Peers {
+		if !f.stuck || p.Replica == f.role.Leader {
+			peers = append(peers, raftstore.PeerProgress{Replica: p.Replica, Applied: f.committed})
+		}
+	}
+	return peers, true
 }
 
 func (f *fakeLog) TermAt(i uint64) (uint64, bool) {
@@ -222,7 +240,7 @@ func (h *host) start(id pdpb.RegionID) {
 	h.stream = &fakeStream{mark: pdpb.Mark{Rev: 1, Floor: -1}}
 	h.fatal, h.told = nil, false
 	cfg := h.cfg
-	cfg.Engine, cfg.Position = h.store, p
+	cfg.Engine, cfg.Position, cfg.Level = h.store, p, currentLevel
 	if cfg.Orderer == nil {
 		cfg.Order = h.stream
 	}
@@ -336,6 +354,8 @@ func (h *host) crash(id pdpb.RegionID) {
 	h.store = h.store.Crash()
 	h.start(id)
 }
+
+func currentLevel() pdpb.Level { return pdpb.LevelMax }
 
 func must(err error) {
 	if err != nil {

@@ -13,7 +13,9 @@ import (
 // TestRefusedPrepareFreesItsLock: a part that is too large, or for which there is no room beside those
 // that are prepared, leaves nothing locked: who waits goes on in the same turn.
 func TestRefusedPrepareFreesItsLock(t *testing.T) {
-	h := newHost(1, testDesc, func(c *Config) { c.Limits.PrepareBytesMax, c.Limits.PreparedBytesMax = 2000, 3000 })
+	h := newHost(1, testDesc, func(c *Config) {
+		c.Limits.PrepareBytesMax, c.Limits.CommandBytesMax, c.Limits.PreparedBytesMax = 2000, 2000, 3000
+	})
 	h.lead(6)
 	h.commit(11)
 	prepare := func(attempt pdpb.AttemptID, key string, bytes int) (refused error) {

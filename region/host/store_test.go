@@ -55,6 +55,7 @@ func (s *testStore) crash() {
 	s.groups, s.subscribed = map[raftid.GroupID]*raftstore.Group{}, map[pdpb.RegionID]bool{}
 	cfg := s.base
 	cfg.Replica.Store, cfg.Replica.Order, cfg.Replica.Fatal = localStore, s, s.must
+	cfg.Replica.Level = func() pdpb.Level { return pdpb.LevelMax }
 	cfg.Engine, cfg.Groups, cfg.Logs, cfg.Subscriber = s.engine, s, s, s
 	s.must(s.Start(cfg))
 }

@@ -59,12 +59,12 @@ type aim struct {
 	interrupt  int  // one in so many steps of a store that is converting is its last
 	tiny       bool // every bounded buffer overflows; see limits.go
 	bulk       bool // deletions and revocations use bulk effects; see bulk.go
-	early      bool // the cluster version allows early cuts; see early.go
+	early      bool // regions are led where pd is, so that most cuts are early; see early.go
 	loseEarly  int  // one in so many early parts is followed by a fault of its region's leader
 	hasty      bool // early cuts time out so soon that a lost or late message drops one
 	lateEarly  int  // one in so many early parts is late, but not for long enough to cause an election
 	loseNotice int  // one in so many kept cuts is followed by a fault of pd's leader
-	direct     bool // most transactions begin with a direct attempt; see direct.go
+	direct     bool // most transactions qualify for a direct attempt; see direct.go
 	firstPuts  bool // requests through routers are puts with a lease, so that they register directly
 	ahead      int  // steps for which a slow read ahead of evaluation pauses, 0 for no such reads; see readahead.go
 	watches    int  // of 1,000 steps

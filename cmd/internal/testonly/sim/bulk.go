@@ -5,7 +5,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/pd/pdpb"
 	"braid/region"
 	"braid/region/host"
 )
@@ -29,14 +28,6 @@ var bulkMutants = []Mutant{
 		func(m *mutants) { m.region.RenameAnyLock = true }},
 	{"transferlocked", "T10", "bulklong", []string{"PROGRESS: attempt"},
 		func(m *mutants) { m.host.TransferLocked = true }},
-}
-
-// regionLevel is what replicas take for the cluster's level. Other aims keep the paths of level 1 covered.
-func (a *aim) regionLevel() pdpb.Level {
-	if a.bulk || a.productTimers() {
-		return pdpb.LevelMembership
-	}
-	return pdpb.LevelStatic
 }
 
 func (s *store) observeSweeps(o *host.Observer) {

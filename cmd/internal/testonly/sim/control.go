@@ -27,9 +27,7 @@ func (s *store) tickControl() {
 		s.probeLinks()
 	}
 	s.detectFailures()
-	if d := s.oracle.Directory(); d != nil && s.w.chance(2) {
-		s.cacheTable(d.Cluster)
-	}
+	s.readTable()
 	if s.ticks%2 == 0 {
 		s.plan()
 	}
@@ -49,6 +47,13 @@ func (s *store) knows(o *store) bool {
 
 // admits reports whether the transport would connect two stores.
 func (s *store) admits(o *store) bool { return s.knows(o) && o.knows(s) }
+
+// readTable sometimes caches the member table of the store's directory.
+func (s *store) readTable() {
+	if d := s.oracle.Directory(); d != nil && s.w.chance(2) {
+		s.cacheTable(d.Cluster)
+	}
+}
 
 func (s *store) cacheTable(t *pdpb.Cluster) {
 	if t != nil && (s.table == nil || t.Version > s.table.Version) {

@@ -3,7 +3,6 @@ package sim
 import (
 	"braid/pd/early"
 	"braid/pd/order"
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
@@ -34,24 +33,18 @@ var earlyMutants = []Mutant{
 		func(m *mutants) { m.pd.EarlyRead = true }},
 }
 
-// stepEarly raises the cluster version, and draws the leaders of regions to pd's, as the scheduler does.
+// stepEarly draws the leaders of regions to pd's, as the scheduler does.
 func (w *World) stepEarly() {
-	if !w.aim.early || !w.chance(6) {
+	if !w.aim.early || w.quiet || !w.chance(6) {
 		return
 	}
-	s := w.anyStore()
-	switch {
-	case !s.up:
-	case w.table == nil:
-		s.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelMembership, Replicas: w.replicas, PD: w.pd}, nil)
-	case w.table.Level < pdpb.LevelEarlyCuts:
-		s.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: w.table.Level + 1, IfVersion: w.table.Version}, nil)
-	case !w.quiet:
-		d := pick(w, w.regions)
-		leader, _ := s.oracle.Leader()
-		if peer, ok := d.PeerOn(leader); ok && leader != s.id && s.groups[d.ID] != nil && s.groups[d.ID].leading {
-			s.groups[d.ID].in.Offer, s.groups[d.ID].ready = peer.Replica, true
-		}
+	s, d := w.anyStore(), pick(w, w.regions)
+	if !s.up {
+		return
+	}
+	leader, _ := s.oracle.Leader()
+	if peer, ok := d.PeerOn(leader); ok && leader != s.id && s.groups[d.ID] != nil && s.groups[d.ID].leading {
+		s.groups[d.ID].in.Offer, s.groups[d.ID].ready = peer.Replica, true
 	}
 }
 
@@ -139,8 +132,7 @@ func (g *group) replace() {
 // hasten lets early cuts time out.
 func (s *store) hasten() {
 	w := s.w
-	enabled := w.aim.early || w.table != nil && w.table.Level >= pdpb.LevelEarlyCuts
-	if m := s.member(); m != nil && enabled && (w.aim.hasty || s.ticks%4 == 0) && !(w.net.muted.patient && w.stalled(w.net.muted.until)) {
+	if m := s.member(); m != nil && (w.aim.hasty || s.ticks%4 == 0) && !(w.net.muted.patient && w.stalled(w.net.muted.until)) {
 		m.Hasten()
 	}
 }

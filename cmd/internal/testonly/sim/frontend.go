@@ -43,7 +43,7 @@ func newFrontend(s *store) *frontend {
 	opts := router.Options{
 		// Where progress is checked, a timeout must not end a deadlock.
 		RequestTimeout: requestTimeout * time.Duration(max(1, w.aim.patience)),
-		RetryMin:       2 * routerStep, RetryMax: 16 * routerStep, Jitter: w.jitter, Level: w.aim.routerLevel, Mutants: w.mut.router,
+		RetryMin:       2 * routerStep, RetryMax: 16 * routerStep, Jitter: w.jitter, Level: currentLevel, Mutants: w.mut.router,
 		GetScheduler: getScheduler{f}, OnSharedRead: f.countSharedRead,
 	}
 	if w.aim.productTimers() {
@@ -62,14 +62,6 @@ func newFrontend(s *store) *frontend {
 	})
 	f.router = router.New(f, observedStores{client, f}, opts)
 	return f
-}
-
-// routerLevel is what routers take for the cluster's level.
-func (a *aim) routerLevel() pdpb.Level {
-	if a.direct {
-		return pdpb.LevelDirect
-	}
-	return a.regionLevel()
 }
 
 // close ends the goroutines, whose calls have no effect any more.

@@ -89,11 +89,7 @@ func newHealthRun(w *World) *healthRun {
 func (h *healthRun) run() {
 	w := h.w
 	w.quiet, w.cfg.Steps = true, healthStepsMax
-	level := pdpb.LevelMax
-	if w.cfg.NoPolicies {
-		level = pdpb.LevelEarlyCuts - 1
-	}
-	if !h.await(20*time.Second, func() bool { return w.boots(level) }) {
+	if !h.await(20*time.Second, w.booted) {
 		w.fail("LIVENESS: the cluster does not start\n%s", w.describe())
 	}
 	for range watchesMax {

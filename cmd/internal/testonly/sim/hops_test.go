@@ -11,7 +11,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
@@ -37,7 +36,6 @@ func (c idleCluster) await(what string, done func() bool) {
 		if c.err != nil || round == healRounds {
 			c.t.Fatalf("waiting for %s: %v\n%s", what, c.err, c.describe())
 		}
-		c.stepEarly()
 		c.calmRound(round)
 	}
 }
@@ -168,7 +166,7 @@ func TestHopsAndSyncs(t *testing.T) {
 				c := idleCluster{newWorld(Config{Seed: 1, Aim: t.Name()}), t}
 				defer c.stopRouters()
 				c.calm, c.quiet = true, true
-				c.await("early cuts", func() bool { return c.table != nil && c.table.Level >= pdpb.LevelEarlyCuts })
+				c.await("the cluster version", c.raised)
 				pd, client := c.stores[0], c.stores[1]
 				c.lead(raftid.PDGroup, pd)
 				for i, d := range slices.Clone(c.regions) {

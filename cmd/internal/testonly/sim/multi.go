@@ -47,9 +47,13 @@ func (s *store) startOracle(regions *host.Config) (err error) {
 	if s.pd, err = pd.NewHost(cfg); err != nil {
 		return err
 	}
-	regions.Subscriber, regions.Replica.Order, regions.Replica.Early = pdClient{s.client, s}, s.client, s.pd
-	if regions.Replica.SharedFsync = w.mut.sharedFsync; !w.mut.sharedFsync {
-		regions.Replica.SharedFsyncActive = s.pd.SharedFsync
+	regions.Subscriber, regions.Replica.Order = pdClient{s.client, s}, s.client
+	if !w.cfg.NoPolicies {
+		regions.Replica.Early = s.pd
+	}
+	regions.Replica.SharedFsyncActive = s.pd.SharedFsync
+	if w.mut.sharedFsync {
+		regions.Replica.SharedFsyncActive = func() bool { return true }
 	}
 	if w.mut.storeMark {
 		regions.Replica.Mutants.StoreMark = s.client.Mark

@@ -45,7 +45,7 @@ func (w *World) stepOperator() {
 	w.lagSurvivor()
 	w.stepDisaster()
 	w.stepResize()
-	if w.rng.IntN(1000) >= w.aim.members && !(w.aim.recovery && w.table == nil && w.chance(20)) {
+	if !w.raised() || w.rng.IntN(1000) >= w.aim.members {
 		return
 	}
 	switch via := w.anyStore(); {
@@ -53,10 +53,6 @@ func (w *World) stepOperator() {
 	case w.operator.lost != nil:
 		via.request(pdpb.Command{Kind: pdpb.RemoveMember, Member: w.operator.lost.id})
 	case w.calm:
-	case w.table == nil:
-		via.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelMembership, Replicas: w.replicas, PD: w.pd}, nil)
-	case w.aim.direct && w.table.Level < pdpb.LevelDirect:
-		via.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelDirect, IfVersion: w.table.Version}, nil)
 	case w.single() && w.chance(w.aim.convert):
 		via.requestConversion()
 	case len(w.operator.evict) > 0:

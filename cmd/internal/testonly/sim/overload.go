@@ -128,23 +128,9 @@ func (w *World) runOverload() {
 // boot raises the cluster version, and waits until every group has a leader.
 func (o *overload) boot() {
 	w := o.w
-	if !o.await(20*time.Second, func() bool { return w.boots(pdpb.LevelMax) }) {
+	if !o.await(20*time.Second, w.booted) {
 		w.fail("LIVENESS: the cluster does not start\n%s", w.describe())
 	}
-}
-
-// boots takes a step towards a cluster version, and reports whether that is reached and every group has a leader.
-func (w *World) boots(level pdpb.Level) bool {
-	switch s := w.stores[0]; {
-	case w.table != nil && w.table.Level == level:
-		return w.leaderless() == nil
-	case w.now%raftTick != 0 || s.oracle.Directory() == nil:
-	case w.table == nil:
-		s.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelMembership, Replicas: w.replicas, PD: w.pd}, nil)
-	default:
-		s.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: w.table.Level + 1, IfVersion: w.table.Version}, nil)
-	}
-	return false
 }
 
 // flood starts to offer up to twice what the whole cluster can serve, which is several times what one region can.

@@ -62,11 +62,7 @@ type disaster struct {
 func (w *World) stepDisaster() {
 	d := &w.disaster
 	switch {
-	case !w.aim.recovery || w.table == nil:
-	case w.table.Level < pdpb.LevelRecovery:
-		if via := w.anyStore(); via.up && w.chance(20) {
-			via.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: w.table.Level + 1}, nil)
-		}
+	case !w.aim.recovery || !w.raised():
 	case d.lost == nil:
 		if !w.calm {
 			w.aimDisaster()

@@ -10,19 +10,12 @@ func resizing() aim {
 	})
 }
 
-// stepResize raises the cluster version, and then sets numbers of replicas that may well be impossible. It does not
-// wait for the last change to finish.
+// stepResize sets numbers of replicas that may well be impossible. It does not wait for the last change to finish.
 func (w *World) stepResize() {
-	if !w.aim.resize || w.calm || !w.chance(20) {
+	if !w.aim.resize || w.calm || !w.raised() || !w.chance(300) {
 		return
 	}
-	switch via := w.anyStore(); {
-	case !via.up:
-	case w.table == nil:
-		via.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelMembership, Replicas: w.replicas, PD: w.pd}, nil)
-	case w.table.Level < pdpb.LevelRecovery:
-		via.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: w.table.Level + 1}, nil)
-	case w.chance(15):
+	if via := w.anyStore(); via.up {
 		via.request(pdpb.Command{Kind: pdpb.SetReplicas, Replicas: pick(w, []int{3, 3, 4, 5, 5, 7})})
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
@@ -17,6 +16,9 @@ const pacedPollGap = 15 * time.Millisecond
 
 // unrest says what keeps the healed cluster from being at rest, "" when nothing does.
 func (c *checker) unrest() string {
+	if !c.w.raised() {
+		return "the cluster version is not raised"
+	}
 	if why := c.restMembers(); why != "" {
 		return why
 	}
@@ -37,7 +39,7 @@ func (c *checker) unrest() string {
 	for _, r := range c.pending {
 		return fmt.Sprintf("read %d at %v waits", r.id, r.point)
 	}
-	if c.w.aim.regionLevel() >= pdpb.LevelMembership && c.w.now-c.w.net.polled < pacedPollGap {
+	if c.w.now-c.w.net.polled < pacedPollGap {
 		return "a leader still paces its writes (Z4)"
 	}
 	for i := range c.w.regions {

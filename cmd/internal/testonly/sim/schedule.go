@@ -55,6 +55,7 @@ func (w *World) step() {
 			return
 		}
 	}
+	w.stepLevel()
 	w.stepOperator()
 	w.stepEarly()
 	w.deliverDue()
@@ -347,6 +348,8 @@ func (w *World) tick(s *store) {
 	}
 	if w.aim.control {
 		s.tickControl()
+	} else {
+		s.readTable()
 	}
 }
 
@@ -462,6 +465,7 @@ func (w *World) calmRound(round int) {
 			s.flushEngine()
 		}
 	}
+	w.stepLevel()
 	w.stepOperator()
 	w.check.stepRequests()
 	w.check.stepWatches()

@@ -76,7 +76,7 @@ type World struct {
 	boot     *pd.Bootstrap
 	regions  []pdpb.Descriptor // by start key, as of the newest cut
 	pd       pdpb.Descriptor   // of pd's own group, likewise
-	table    *pdpb.Cluster     // the newest that any replica has applied; nil at level 1
+	table    *pdpb.Cluster     // the newest that any replica has applied; nil before the first raise
 	replicas int               // of a region, given enough stores
 	operator operator
 	ended    map[pdpb.RegionID]*endedRegion

@@ -32,7 +32,7 @@ type store struct {
 	// These survive a crash.
 	disk   *raftstore.MemDisk
 	engine *mvcc.MemStore
-	table  *pdpb.Cluster // the cached member table (N4); nil at level 1
+	table  *pdpb.Cluster // the cached member table (N4); nil until the store hears of one
 	life   uint64
 	stalls stalls
 
@@ -123,7 +123,7 @@ func (s *store) start() error {
 	s.openLeases()
 	cfg := host.Config{
 		Replica: region.Config{
-			Store: s.id, Life: s.life, Fatal: s.must, Limits: w.regionLimits(), Mutants: w.mut.region, Level: w.aim.regionLevel,
+			Store: s.id, Life: s.life, Fatal: s.must, Limits: w.regionLimits(), Mutants: w.mut.region, Level: currentLevel,
 			Recent:    region.NewRecent(4), // no more, so that a seed replays
 			ReadAhead: s.readAhead(),
 			Tallies:   region.NewTallies(region.TallyOptions{Regions: 3, Worth: 1, BucketKeys: 1, BucketsMax: 3}),

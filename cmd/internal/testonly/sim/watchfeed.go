@@ -28,18 +28,12 @@ var errWouldBlock = errors.New("sim: the read would block")
 // behind and history is read in parts.
 func (s *store) openHub() {
 	env := watchEnv{s}
-	level := func() pdpb.Level {
-		if s.table == nil {
-			return pdpb.LevelStatic
-		}
-		return s.table.Level
-	}
 	pageBytes := 1 << 10
 	if s.w.aim.bulk {
 		pageBytes = 64 // pages end within revisions
 	}
 	s.sources = remote.New(remote.Config{
-		Level: level, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Mutants: s.w.mut.sources, Unfit: s.avoids,
+		Level: currentLevel, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Mutants: s.w.mut.sources, Unfit: s.avoids,
 		TrackIdle: func(id pdpb.RegionID, applied uint64) bool { return s.client.TrackIdle(id, applied) },
 	})
 	s.hub = watchsvc.New(watchsvc.Options{
