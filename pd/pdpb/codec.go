@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"braid/internal/cursor"
 	"braid/mvcc"
 	"braid/raftstore/raftid"
 )
@@ -28,113 +29,35 @@ const descriptorRecovered = 5
 // and never allocate more than the input's own size suggests.
 var ErrCorrupt = errors.New("pdpb: corrupt encoding")
 
-// Dec is a cursor over an encoding. The first failure sticks: later calls return zeros and Err
-// tells it, so that a decoder reads straight through and checks once.
-type Dec struct {
-	b   []byte
-	err error
-}
+// Dec is a cursor that also reads this package's types, and reports a failure as ErrCorrupt.
+type Dec struct{ cursor.Cursor }
 
 // NewDec returns a cursor at the beginning of b.
-func NewDec(b []byte) *Dec { return &Dec{b: b} }
+func NewDec(b []byte) *Dec { return &Dec{cursor.New(b)} }
 
-// Err is the first failure.
-func (d *Dec) Err() error { return d.err }
-
-// Rest is what was not read yet; nil after a failure.
-func (d *Dec) Rest() []byte { return d.b }
+// Err returns the first failure.
+func (d *Dec) Err() error {
+	if !d.Failed() {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", ErrCorrupt, d.Problem())
+}
 
 // Done returns the first failure, or an error when bytes are left over.
 func (d *Dec) Done() error {
-	if d.err == nil && len(d.b) > 0 {
-		d.Fail("%d bytes left over", len(d.b))
+	if d.More() {
+		d.Fail("%d bytes left over", len(d.Rest()))
 	}
-	return d.err
-}
-
-// Fail records a failure; a decoder built on Dec uses it for values that make no sense.
-func (d *Dec) Fail(format string, args ...any) {
-	if d.err == nil {
-		d.err = fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, args...))
-	}
-	d.b = nil
-}
-
-// Version reads a version byte and fails unless it is want.
-func (d *Dec) Version(want byte) {
-	if v := d.Byte(); d.err == nil && v != want {
-		d.Fail("version %d, want %d", v, want)
-	}
-}
-
-// Byte reads one byte.
-func (d *Dec) Byte() byte {
-	if len(d.b) == 0 {
-		d.Fail("truncated")
-		return 0
-	}
-	v := d.b[0]
-	d.b = d.b[1:]
-	return v
-}
-
-// Bool reads a byte that is 0 or 1.
-func (d *Dec) Bool() bool {
-	v := d.Byte()
-	if v > 1 {
-		d.Fail("bool %d", v)
-	}
-	return v == 1
-}
-
-// Uvarint reads an unsigned number.
-func (d *Dec) Uvarint() uint64 {
-	v, n := binary.Uvarint(d.b)
-	if n <= 0 {
-		d.Fail("bad number")
-		return 0
-	}
-	d.b = d.b[n:]
-	return v
-}
-
-// Varint reads a signed number.
-func (d *Dec) Varint() int64 {
-	v, n := binary.Varint(d.b)
-	if n <= 0 {
-		d.Fail("bad number")
-		return 0
-	}
-	d.b = d.b[n:]
-	return v
+	return d.Err()
 }
 
 // Bytes reads a byte string; it shares memory with the input and is nil when empty.
 func (d *Dec) Bytes() []byte {
-	n := d.Uvarint()
-	if d.err != nil || n == 0 {
+	v := d.Cursor.Bytes()
+	if len(v) == 0 {
 		return nil
 	}
-	if n > uint64(len(d.b)) {
-		d.Fail("string of %d bytes in %d", n, len(d.b))
-		return nil
-	}
-	v := d.b[:n:n]
-	d.b = d.b[n:]
 	return v
-}
-
-// Len reads the length of a list whose elements take at least elementBytesMin bytes each, so
-// that a damaged length cannot make a decoder allocate more than a multiple of its input.
-func (d *Dec) Len(elementBytesMin int) int {
-	n := d.Uvarint()
-	if d.err == nil && n > uint64(len(d.b)/elementBytesMin) {
-		d.Fail("list of %d in %d bytes", n, len(d.b))
-	}
-	if d.err != nil {
-		return 0
-	}
-	return int(n)
 }
 
 // AppendBytes appends a byte string as Dec.Bytes reads it.
@@ -231,7 +154,7 @@ func AppendSplitKey(b, key []byte, auto bool) []byte {
 
 // SplitKey reads what AppendSplitKey wrote. The key is a copy.
 func (d *Dec) SplitKey() (key []byte, auto bool) {
-	if key = d.Bytes(); len(key) == 0 && len(d.b) > 0 {
+	if key = d.Bytes(); len(key) == 0 && d.More() {
 		key, auto = d.Bytes(), true
 	}
 	return bytes.Clone(key), auto
@@ -242,7 +165,7 @@ func (d *Dec) fact() (f Fact) {
 	if f.Attempt == 0 {
 		if f.Child = RegionID(d.Uvarint()); f.Child == 0 {
 			f.Peers = new(d.Descriptor())
-		} else if f.Key, f.Auto = d.SplitKey(); d.err == nil && len(f.Key) == 0 {
+		} else if f.Key, f.Auto = d.SplitKey(); !d.Failed() && len(f.Key) == 0 {
 			d.Fail("a split without a key")
 		}
 		return f
@@ -271,9 +194,9 @@ func (d *Dec) Item() (it Item) {
 
 // DecodeItem decodes one item and returns the bytes behind it.
 func DecodeItem(b []byte) (it Item, rest []byte, err error) {
-	d := Dec{b: b}
+	d := NewDec(b)
 	it = d.Item()
-	return it, d.b, d.err
+	return it, d.Rest(), d.Err()
 }
 
 // Append appends the encoding of the report.
@@ -326,9 +249,9 @@ func (d *Dec) Report() (r Report) {
 
 // DecodeReport decodes one report and returns the bytes behind it.
 func DecodeReport(b []byte) (r Report, rest []byte, err error) {
-	d := Dec{b: b}
+	d := NewDec(b)
 	r = d.Report()
-	return r, d.b, d.err
+	return r, d.Rest(), d.Err()
 }
 
 // Append appends the encoding of the mark.
@@ -352,9 +275,9 @@ func (d *Dec) Mark() (m Mark) {
 
 // DecodeMark decodes one mark and returns the bytes behind it.
 func DecodeMark(b []byte) (m Mark, rest []byte, err error) {
-	d := Dec{b: b}
+	d := NewDec(b)
 	m = d.Mark()
-	return m, d.b, d.err
+	return m, d.Rest(), d.Err()
 }
 
 // Append appends the encoding of the read point.
@@ -378,9 +301,9 @@ func (d *Dec) ReadPoint() (p ReadPoint) {
 
 // DecodeReadPoint decodes one read point and returns the bytes behind it.
 func DecodeReadPoint(b []byte) (p ReadPoint, rest []byte, err error) {
-	d := Dec{b: b}
+	d := NewDec(b)
 	p = d.ReadPoint()
-	return p, d.b, d.err
+	return p, d.Rest(), d.Err()
 }
 
 // Append appends the encoding.
@@ -411,7 +334,7 @@ func AppendSettings(b []byte, list []Setting) []byte {
 // Settings reads settings; they do not alias the input.
 func (d *Dec) Settings() []Setting {
 	var list []Setting
-	for n := d.Len(2); n > 0 && d.err == nil; n-- {
+	for n := d.Len(2); n > 0 && !d.Failed(); n-- {
 		s := Setting{Name: string(d.Bytes())}
 		if d.Bool() {
 			s.Value = append([]byte{}, d.Bytes()...)
@@ -486,7 +409,7 @@ func (r *Descriptor) Append(b []byte) []byte {
 // Descriptor reads a descriptor. Its span is copied: descriptors outlive what they came in.
 func (d *Dec) Descriptor() (r Descriptor) {
 	version := d.Byte()
-	if d.err == nil && (version < codecVersion || version > descriptorRecovered) {
+	if !d.Failed() && (version < codecVersion || version > descriptorRecovered) {
 		d.Fail("descriptor of version %d", version)
 	}
 	r.ID = RegionID(d.Uvarint())
@@ -507,7 +430,7 @@ func (d *Dec) Descriptor() (r Descriptor) {
 	r.StartTerm = d.Uvarint()
 	if version >= descriptorOfSplit {
 		r.Origin = Origin{Region: RegionID(d.Uvarint()), Index: d.Uvarint()}
-		if d.err == nil && r.Origin.Region == 0 && (version == descriptorOfSplit || r.Origin.Index != 0) {
+		if !d.Failed() && r.Origin.Region == 0 && (version == descriptorOfSplit || r.Origin.Index != 0) {
 			d.Fail("split off no region")
 		}
 	}
@@ -527,9 +450,9 @@ func (d *Dec) Descriptor() (r Descriptor) {
 
 // DecodeDescriptor decodes one descriptor and returns the bytes behind it.
 func DecodeDescriptor(b []byte) (r Descriptor, rest []byte, err error) {
-	d := Dec{b: b}
+	d := NewDec(b)
 	r = d.Descriptor()
-	return r, d.b, d.err
+	return r, d.Rest(), d.Err()
 }
 
 // Append appends the encoding of the store.
@@ -561,9 +484,9 @@ func (d *Dec) Store() (s Store) {
 
 // DecodeStore decodes one store and returns the bytes behind it.
 func DecodeStore(b []byte) (s Store, rest []byte, err error) {
-	d := Dec{b: b}
+	d := NewDec(b)
 	s = d.Store()
-	return s, d.b, d.err
+	return s, d.Rest(), d.Err()
 }
 
 func (d *Dec) uint32() uint32 {

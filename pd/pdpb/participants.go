@@ -3,6 +3,8 @@ package pdpb
 import (
 	"bytes"
 	"sync/atomic"
+
+	"braid/internal/cursor"
 )
 
 const (
@@ -24,22 +26,22 @@ var recentParticipants [participantSlots]atomic.Pointer[participantList]
 
 // Participants reads the regions of an attempt. The result may be shared, and must not be changed.
 func (d *Dec) Participants(attempt AttemptID) []RegionID {
-	input := d.b
+	input := d.Rest()
 	n := d.Len(1)
 	if n == 0 {
 		return nil
 	}
 	slot := &recentParticipants[attempt%participantSlots]
 	if known := slot.Load(); known != nil && bytes.HasPrefix(input, known.encoded) {
-		d.b = input[len(known.encoded):]
+		d.Cursor = cursor.New(input[len(known.encoded):])
 		return known.regions
 	}
 	regions := make([]RegionID, n)
 	for i := range regions {
 		regions[i] = RegionID(d.Uvarint())
 	}
-	if d.err == nil && n >= sharedParticipantsMin && n <= sharedParticipantsMax {
-		slot.Store(&participantList{bytes.Clone(input[:len(input)-len(d.b)]), regions})
+	if !d.Failed() && n >= sharedParticipantsMin && n <= sharedParticipantsMax {
+		slot.Store(&participantList{bytes.Clone(input[:len(input)-len(d.Rest())]), regions})
 	}
 	return regions
 }

@@ -37,7 +37,7 @@ func (r Recovered) Append(b []byte) []byte {
 // Recovered reads what Recovered.Append wrote.
 func (d *Dec) Recovered() Recovered {
 	r := Recovered{Source: Source(d.Byte()), Floor: mvcc.Revision(d.Varint())}
-	if d.err == nil && (r.Source == 0 || r.Source > SourceNone) {
+	if !d.Failed() && (r.Source == 0 || r.Source > SourceNone) {
 		d.Fail("recovery source %d", r.Source)
 	}
 	return r

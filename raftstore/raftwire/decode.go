@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"braid/internal/cursor"
 )
 
 // messageBox holds a message with the values that its pointers name, so that decoding a message
@@ -23,7 +25,7 @@ type entryBox struct {
 
 // DecodeMessage decodes a message. What it returns does not refer to b.
 func DecodeMessage(b []byte) (*raftpb.Message, error) {
-	r := Reader{b: b}
+	r := reader{cursor.New(b)}
 	box := new(messageBox)
 	m := &box.m
 	bits := r.Uvarint()
@@ -53,25 +55,28 @@ func DecodeMessage(b []byte) (*raftpb.Message, error) {
 	if bits&bitSnapshot != 0 {
 		m.Snapshot = r.snapshot()
 	}
-	if r.bad || len(r.b) > 0 {
+	if r.Failed() || r.More() {
 		return nil, fmt.Errorf("%w: message", ErrMalformed)
 	}
 	return m, nil
 }
 
-func (r *Reader) uint31() int32 {
+// reader reads the parts of a message.
+type reader struct{ cursor.Cursor }
+
+func (r *reader) uint31() int32 {
 	v := r.Uvarint()
 	if v > 1<<31-1 {
-		r.Fail()
+		r.Fail("number %d exceeds 31 bits", v)
 		return 0
 	}
 	return int32(v)
 }
 
-func (r *Reader) entries() []*raftpb.Entry {
-	n := r.count()
+func (r *reader) entries() []*raftpb.Entry {
+	n := r.Len(1)
 	if n == 0 {
-		r.Fail() // an empty list has no bit
+		r.Fail("no entries") // an empty list has no bit
 		return nil
 	}
 	boxes := make([]entryBox, n)
@@ -83,7 +88,7 @@ func (r *Reader) entries() []*raftpb.Entry {
 		x := &boxes[i]
 		bits := r.Byte()
 		if bits&^entryBits != 0 {
-			r.Fail()
+			r.Fail("entry fields %x", bits)
 			return nil
 		}
 		if bits&entryType != 0 {
@@ -104,7 +109,7 @@ func (r *Reader) entries() []*raftpb.Entry {
 		}
 		out[i] = &x.e
 	}
-	if r.bad {
+	if r.Failed() {
 		return nil
 	}
 	data := make([]byte, 0, size)
@@ -118,11 +123,11 @@ func (r *Reader) entries() []*raftpb.Entry {
 	return out
 }
 
-func (r *Reader) snapshot() *raftpb.Snapshot {
+func (r *reader) snapshot() *raftpb.Snapshot {
 	s := new(raftpb.Snapshot)
 	bits := r.Uvarint()
 	if bits&^snapBits != 0 || bits&snapMeta == 0 && bits&(snapIndex|snapTerm|snapConf) != 0 {
-		r.Fail()
+		r.Fail("snapshot fields %x", bits)
 		return nil
 	}
 	if bits&snapData != 0 {
@@ -141,7 +146,7 @@ func (r *Reader) snapshot() *raftpb.Snapshot {
 	if bits&snapConf != 0 {
 		cs := new(raftpb.ConfState)
 		for _, p := range [...]*[]uint64{&cs.Voters, &cs.Learners, &cs.VotersOutgoing, &cs.LearnersNext} {
-			for n := r.count(); n > 0; n-- {
+			for n := r.Len(1); n > 0; n-- {
 				*p = append(*p, r.Uvarint())
 			}
 		}

@@ -18,6 +18,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/cursor"
 	"braid/raftstore/raftid"
 )
 
@@ -89,7 +90,7 @@ func putLength(b []byte, at int) []byte {
 
 // Batch reads the items of a batch in order.
 type Batch struct {
-	r   Reader
+	r   cursor.Cursor
 	err error
 }
 
@@ -105,18 +106,18 @@ func NewBatch(b []byte) (*Batch, error) {
 	if len(b) == 0 || b[0] != Version {
 		return nil, fmt.Errorf("%w: batch version", ErrMalformed)
 	}
-	return &Batch{r: Reader{b: b[1:]}}, nil
+	return &Batch{r: cursor.New(b[1:])}, nil
 }
 
 // Next returns the next item; ok is false at the end and on damage, which Err tells apart.
 func (b *Batch) Next() (it Item, ok bool) {
-	if b.err != nil || len(b.r.b) == 0 {
+	if b.err != nil || !b.r.More() {
 		return Item{}, false
 	}
 	it.Group = raftid.GroupID(b.r.Uvarint())
 	it.Kind = Kind(b.r.Byte())
 	it.Body = b.r.Bytes()
-	if b.r.bad {
+	if b.r.Failed() {
 		b.err = fmt.Errorf("%w: batch item", ErrMalformed)
 		return Item{}, false
 	}
@@ -128,11 +129,11 @@ func (b *Batch) Err() error { return b.err }
 
 // Fields decodes a control's fields into out, which must all be there.
 func Fields(body []byte, out ...*uint64) error {
-	r := Reader{b: body}
+	r := cursor.New(body)
 	for _, p := range out {
 		*p = r.Uvarint()
 	}
-	if r.bad || len(r.b) > 0 {
+	if r.Failed() || r.More() {
 		return fmt.Errorf("%w: control", ErrMalformed)
 	}
 	return nil

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"braid/internal/cursor"
 	"braid/raftstore/raftid"
-	"braid/raftstore/raftwire"
 	"braid/raftstore/standing"
 )
 
@@ -41,7 +41,7 @@ func encodeClaim(c standing.Claim) []byte {
 }
 
 func decodeClaim(b []byte) (standing.Claim, error) {
-	r := raftwire.NewReader(b)
+	r := cursor.New(b)
 	flags := r.Byte()
 	c := standing.Claim{Impaired: flags&claimImpaired != 0, Declared: flags&claimDeclared != 0}
 	c.CatchingUp, c.Stopping = flags&claimCatchingUp != 0, flags&claimStopping != 0

@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 	"time"
 
+	"braid/internal/cursor"
 	"braid/raftstore/raftid"
-	"braid/raftstore/raftwire"
 	"braid/raftstore/route"
 )
 
@@ -58,9 +58,9 @@ func (p *peer) probe(flags byte) frame {
 }
 
 func decodeProbe(b []byte) (flags byte, missing []raftid.StoreID, err error) {
-	r := raftwire.NewReader(b)
+	r := cursor.New(b)
 	flags = r.Byte()
-	for r.Len() > 0 && !r.Failed() {
+	for r.More() {
 		missing = append(missing, raftid.StoreID(r.Uvarint()))
 	}
 	if r.Failed() {

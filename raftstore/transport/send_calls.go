@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 
-	"braid/raftstore/raftwire"
+	"braid/internal/cursor"
 	"braid/raftstore/route"
 )
 
@@ -115,13 +115,13 @@ var errMalformedReply = errors.New("transport: malformed reply")
 
 func (p *peer) takeReplies(b []byte) error {
 	p.received(len(b))
-	r := raftwire.NewReader(b)
+	r := cursor.New(b)
 	r.Version(callsVersion)
-	for r.Len() > 0 {
+	for r.More() {
 		kind, id := r.Byte(), r.Uvarint()
 		state, payload := r.Byte(), r.Bytes()
 		if kind != itemReply {
-			r.Fail()
+			r.Fail("item kind %d", kind)
 		}
 		if !r.Failed() {
 			p.calls.answer(id, state, payload)

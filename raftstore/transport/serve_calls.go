@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"braid/raftstore/raftwire"
+	"braid/internal/cursor"
 )
 
 // callServer is one incoming sequence of requests: those that are being handled and the replies
@@ -136,9 +136,9 @@ func (c *callServer) receive(b []byte) error {
 		return errReplaced
 	}
 	c.p.received(len(b))
-	r := raftwire.NewReader(b)
+	r := cursor.New(b)
 	r.Version(callsVersion)
-	for r.Len() > 0 {
+	for r.More() {
 		switch kind, id := r.Byte(), r.Uvarint(); kind {
 		case itemCall:
 			method, ms, payload := Method(r.Byte()), r.Uvarint(), r.Bytes()
@@ -148,7 +148,7 @@ func (c *callServer) receive(b []byte) error {
 		case itemCancel:
 			c.end(id)
 		default:
-			r.Fail()
+			r.Fail("item kind %d", kind)
 		}
 	}
 	if r.Failed() {

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/cursor"
 	"braid/raftstore/raftid"
-	"braid/raftstore/raftwire"
 )
 
 // A payload is a sequence of records:
@@ -85,12 +85,12 @@ func decodeEntryHead(b []byte, seed uint32) (h entryHead, data int, err error) {
 		return h, 0, errors.New("entry checksum mismatch")
 	}
 	h.typ = raftpb.EntryType(b[4])
-	d := decoder{raftwire.NewReader(b[5:])}
+	d := decoder{cursor.New(b[5:])}
 	h.index, h.term = d.Uvarint(), d.Uvarint()
 	if d.Failed() {
 		return h, 0, errDecode
 	}
-	return h, len(b) - d.Len(), nil
+	return h, len(b) - len(d.Rest()), nil
 }
 
 // decodeEntry copies nothing: the entry's data aliases b.
@@ -189,7 +189,7 @@ type storedEntry struct {
 	span
 }
 
-type decoder struct{ raftwire.Reader }
+type decoder struct{ cursor.Cursor }
 
 func (d *decoder) position() Position {
 	i := d.Uvarint()
@@ -213,11 +213,11 @@ func decodeRecord(payload []byte, off int, c *change) (int, error) {
 	if c.kind != kindChange && c.kind != kindRewrite {
 		return 0, fmt.Errorf("wal: record kind %d is not known", c.kind)
 	}
-	d := decoder{raftwire.NewReader(payload[off+1 : end])}
+	d := decoder{cursor.New(payload[off+1 : end])}
 	c.group = raftid.GroupID(d.Uvarint())
 	seed := groupSeed(c.group)
 	last := 0
-	for d.Len() > 0 {
+	for d.More() {
 		tag := int(d.Byte())
 		// Only a rewrite repeats a part: its tombstones.
 		if tag < last || tag == last && !(tag == partDestroy && c.kind == kindRewrite) {
@@ -255,7 +255,7 @@ func decodeRecord(payload []byte, off int, c *change) (int, error) {
 }
 
 func (d *decoder) checkpoint(c *change) error {
-	before := d.Len()
+	before := len(d.Rest())
 	ck := &Checkpoint{Position: d.position()}
 	conf := d.Bytes()
 	ck.Data = append([]byte(nil), d.Bytes()...)
@@ -268,13 +268,13 @@ func (d *decoder) checkpoint(c *change) error {
 			return fmt.Errorf("wal: conf state of a checkpoint: %w", err)
 		}
 	}
-	c.checkpoint, c.ckptBytes = ck, uint32(before-d.Len())
+	c.checkpoint, c.ckptBytes = ck, uint32(before-len(d.Rest()))
 	return nil
 }
 
 func (d *decoder) entries(c *change, payload []byte, end int, seed uint32) error {
 	count := d.Uvarint()
-	if d.Failed() || count == 0 || count > uint64(d.Len())/entryBytesMin {
+	if d.Failed() || count == 0 || count > uint64(len(d.Rest()))/entryBytesMin {
 		return errDecode
 	}
 	for range count {
@@ -289,7 +289,7 @@ func (d *decoder) entries(c *change, payload []byte, end int, seed uint32) error
 		if n := len(c.entries); n > 0 && c.kind == kindChange && h.index != c.entries[n-1].index+1 {
 			return errDecode
 		}
-		at := end - d.Len() - len(b)
+		at := end - len(d.Rest()) - len(b)
 		c.entries = append(c.entries, storedEntry{h, span{uint32(at), uint32(len(b))}})
 	}
 	return nil

@@ -40,18 +40,19 @@ var leaves = []string{"raftstore/raftid", "raftstore/rpcid", "pd/pdpb", "pd/pdpb
 // walls are matched from the top; the first whose path covers a package holds.
 var walls = []wall{
 	// Leaves.
+	{"internal/cursor", false, nil},
 	{"raftstore/raftid", false, nil},
 	{"raftstore/rpcid", false, nil},
 	{"router/stage", false, nil},
 	{"router/budget", false, []string{"region/regionpb", "router/stage"}},
-	{"pd/pdpb", false, []string{"mvcc", "pd/pdpb/clusterpb", "raftstore/raftid"}},
+	{"pd/pdpb", false, []string{"internal/cursor", "mvcc", "pd/pdpb/clusterpb", "raftstore/raftid"}},
 	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "raftstore/raftid", "region/regionpb/batchpb"}},
 	// Layer 0: neither knows the other, nor anything above.
-	{"mvcc/engine", false, []string{"mvcc", "mvcc/storedcount", "mvcc/engine/internal/..."}},
+	{"mvcc/engine", false, []string{"internal/cursor", "mvcc", "mvcc/storedcount", "mvcc/engine/internal/..."}},
 	{"mvcc/storedcount", false, []string{"mvcc"}},
 	{"mvcc", false, nil},
 	{"raftstore/reconfig", true, []string{"raftstore"}},
-	{"raftstore", false, []string{"raftstore/..."}},
+	{"raftstore", false, []string{"internal/cursor", "raftstore/..."}},
 	// Layer 1: they meet only through messages.
 	{"pd", true, []string{"pd/...", "raftstore/...", "mvcc"}},
 	{"region", true, []string{"region/...", "raftstore/...", "mvcc"}},
