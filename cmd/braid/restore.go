@@ -127,7 +127,8 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 	f.BoolVar(&o.Compacted, "mark-compacted", false, "with --bump-revision: mark all history as compacted, so that watchers list again")
 	f.BoolVar(&o.KeepRevision, "keep-revision", false, "keep the revision and the history, and let clients renew their leases; only if no client has seen a later write")
 	f.BoolVar(&o.SkipHash, "skip-hash-check", false, "accept a file without a checksum, such as etcd's member/snap/db")
-	f.BoolVar(&o.CurrentFormat, "current-format", false, "write the current engine format, so that the member need not rewrite its data; releases 0.1 and 0.2 cannot open it")
+	f.Bool("current-format", false, "ignored: every restore writes the current format")
+	f.Lookup("current-format").Hidden = true
 	f.String("wal-dir", "", "ignored: the WAL is created at the first start, so pass this flag there")
 	f.Uint64("initial-memory-map-size", 0, "ignored; accepted for compatibility with etcdutl")
 	f.AddFlagSet(member)

@@ -23,10 +23,8 @@ type batch struct {
 	b     *pebble.Batch // versions and positions; with Commit all
 	parts [partsMax]*pebble.Batch
 	done  bool
-	// upgraded selects format 3.
-	upgraded bool
-	began    time.Time // set only for OnCommit
-	delta    totals    // what the batch changes
+	began time.Time // set only for OnCommit
+	delta totals    // what the batch changes
 	// mixWeight is what the batch adds to the engine's valueMix.
 	mixWeight int64
 	// Slots are (Mod, Sub). Batches are normally written in slot order; only one that is not has
@@ -76,7 +74,7 @@ func (e *Engine) NewBatch() mvcc.Batch { return e.newBatch() }
 
 func (e *Engine) newBatch() *batch {
 	b := batches.Get().(*batch)
-	*b = batch{e: e, b: e.db.NewBatch(), upgraded: e.migration.beginWriter()}
+	*b = batch{e: e, b: e.db.NewBatch()}
 	if e.o.OnCommit != nil {
 		b.began = time.Now()
 	}
@@ -132,17 +130,11 @@ func (b *batch) putUnindexed(v *mvcc.Version) error {
 }
 
 func (b *batch) putVersion(v *mvcc.Version) error {
-	if b.upgraded {
-		var room [256]byte // most keys need no allocation
-		key := appendMetadata(appendPrefix(room[:0], v.Key), v)
-		op := b.b.SetDeferred(len(key), len(v.Value))
-		copy(op.Key, key)
-		copy(op.Value, v.Value)
-		return op.Finish()
-	}
-	op := b.b.SetDeferred(versionKeyLen(v.Key), valueLen(v))
-	putVersionKey(op.Key, v.Key, v.Mod)
-	putValue(op.Value, v)
+	var room [256]byte // most keys need no allocation
+	key := appendMetadata(appendPrefix(room[:0], v.Key), v)
+	op := b.b.SetDeferred(len(key), len(v.Value))
+	copy(op.Key, key)
+	copy(op.Value, v.Value)
 	return op.Finish()
 }
 
@@ -246,7 +238,6 @@ func (b *batch) Close() error {
 	if b.b == nil {
 		return mvcc.ErrBatchDone
 	}
-	b.e.migration.endWriter(b.upgraded)
 	b.counts.Reset()
 	err := b.b.Close()
 	for _, p := range b.parts {

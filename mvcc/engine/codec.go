@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/bits"
 
 	"braid/mvcc"
 )
@@ -73,25 +72,8 @@ func appendPrefix(dst, key []byte) []byte {
 	return append(appendEscaped(append(dst, spaceUser), key), escape, terminator)
 }
 
-// appendVersionKey appends the engine key of a user key's version in format 2.
-func appendVersionKey(dst, key []byte, rev mvcc.Revision) []byte {
-	return appendRevision(appendPrefix(dst, key), rev)
-}
-
 func appendRevision(dst []byte, rev mvcc.Revision) []byte {
 	return binary.BigEndian.AppendUint64(dst, ^uint64(rev))
-}
-
-// versionKeyLen is the length of appendVersionKey's result.
-func versionKeyLen(key []byte) int {
-	return 1 + len(key) + bytes.Count(key, []byte{escape}) + 2 + revisionLen
-}
-
-// putVersionKey encodes into dst, which has versionKeyLen bytes.
-func putVersionKey(dst, key []byte, rev mvcc.Revision) {
-	if out := appendVersionKey(dst[:0], key, rev); len(out) != len(dst) {
-		panic("engine: version key length")
-	}
 }
 
 // appendUserLower and appendUserUpper give the engine bounds of a span of user keys.
@@ -242,21 +224,3 @@ func decodePlain(enc []byte) ([]byte, error) {
 	}
 	return enc[1:], nil
 }
-
-// valueLen is the length of a version's value.
-func valueLen(v *mvcc.Version) int {
-	if v.Tombstone() {
-		return 1 + uvarintLen(uint64(v.Sub))
-	}
-	return 1 + uvarintLen(uint64(v.Mod-v.Create)) + uvarintLen(uint64(v.Version)) + uvarintLen(uint64(v.Sub)) +
-		uvarintLen(uint64(v.Lease)<<1^uint64(v.Lease>>63)) + len(v.Value)
-}
-
-// putValue encodes into dst, which has valueLen bytes.
-func putValue(dst []byte, v *mvcc.Version) {
-	if out := appendValue(dst[:0], v); len(out) != len(dst) {
-		panic("engine: value length")
-	}
-}
-
-func uvarintLen(x uint64) int { return (bits.Len64(x|1) + 6) / 7 }

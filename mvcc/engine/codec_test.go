@@ -30,9 +30,6 @@ func FuzzVersionKey(f *testing.F) {
 		if err != nil || !bytes.Equal(key, a) || int64(rev) != ra {
 			t.Fatalf("%q@%d decodes to %q@%d, %v", a, ra, key, rev, err)
 		}
-		if len(ea) != versionKeyLen(a) {
-			t.Fatalf("length %d, not %d", len(ea), versionKeyLen(a))
-		}
 		prefix := ea[:splitKey(ea)]
 		if !bytes.Equal(prefix, appendPrefix(nil, a)) || splitKey(prefix) != len(prefix) {
 			t.Fatalf("split of %x: %x", ea, prefix)
@@ -69,9 +66,6 @@ func FuzzVersionValue(f *testing.F) {
 			t.Skip()
 		}
 		enc := appendValue(nil, &v)
-		if len(enc) != valueLen(&v) {
-			t.Fatalf("length %d, not %d", len(enc), valueLen(&v))
-		}
 		got := mvcc.Version{Mod: v.Mod}
 		if err := decodeValue(enc, &got); err != nil {
 			t.Fatal(err)

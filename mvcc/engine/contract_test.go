@@ -35,14 +35,11 @@ func TestReaderContract(t *testing.T) {
 		write(t, s)
 		checkReaderContract(t, s)
 	})
-	for _, upgraded := range []bool{false, true} {
-		t.Run(fmt.Sprint("engine upgraded=", upgraded), func(t *testing.T) {
+	for _, old := range []bool{false, true} {
+		t.Run(fmt.Sprint("engine format2=", old), func(t *testing.T) {
 			e := openMem(t, vfs.NewMem())
 			defer e.Close()
-			if upgraded {
-				succeeds(t, e.UpgradeEmpty())
-			}
-			write(t, e)
+			write(t, writerOf(e, old))
 			checkReaderContract(t, e)
 			succeeds(t, e.Flush())
 			pinned, err := e.Snapshot()

@@ -123,7 +123,7 @@ func TestCorruptionFoundByBlobRewrite(t *testing.T) {
 	defer e.Close()
 	for i := 10; i < 100; i++ {
 		v := blobVersion(i)
-		succeeds(t, e.db.Delete(appendVersionKey(nil, v.Key, v.Mod), pebble.NoSync))
+		succeeds(t, e.db.Delete(appendMetadata(appendPrefix(nil, v.Key), &v), pebble.NoSync))
 	}
 	t.Log(e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
 	select {
@@ -187,7 +187,7 @@ func TestDigest(t *testing.T) {
 	commitVersions(t, e, put("a", 2, "1"), put("a", 3, "2"), put("b", 4, "1"), mvcc.Version{Key: []byte("b"), Mod: 5}, put("a", 7, "3"), put("a", 8, "4"))
 	want := digest()
 	commitVersions(t, e, put("z", 9, "outside"), put("a", 10, "later"))
-	st, err := e.GC(t.Context(), span, 0, 6, nil)
+	st, err := collect(t.Context(), e, span, 0, 6)
 	if err != nil || st.Removed != 3 || digest() != want {
 		t.Fatalf("after later writes and GC (%+v, %v): %x, want %x", st, err, digest(), want)
 	}

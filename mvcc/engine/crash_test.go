@@ -70,6 +70,7 @@ func crashLives(t *testing.T, seed uint64) (lost, kept int) {
 		known.note(t, m, g)
 	}
 	base := h.clone() // the history at the positions the engine is at
+	old := true       // until the first step of the migration
 	for life := range 4 {
 		e := openMem(t, fs)
 		e.gc = gcLimits{visits: 1 << 20, removes: 1 << 20} // one chunk: states stay countable
@@ -79,7 +80,7 @@ func crashLives(t *testing.T, seed uint64) (lost, kept int) {
 			g := uint64(1 + h.rng.IntN(4))
 			switch p := h.rng.IntN(100); {
 			case p < 8 && life >= int(seed%4):
-				e.gc.visits = 7
+				old, e.gc.visits = false, 7
 				migrateSome(t, e, h.rng.IntN(4))
 				e.gc.visits = 1 << 20
 			case p < 90:
@@ -92,13 +93,13 @@ func crashLives(t *testing.T, seed uint64) (lost, kept int) {
 						events[i].Value = make([]byte, 1000+h.rng.IntN(8000))
 					}
 				}
-				commit(t, e, g, events, position)
+				commit(t, writerOf(e, old), g, events, position)
 				commit(t, m, g, events, position)
 				known.note(t, m, g)
 			case p < 94:
 				to := h.rev - mvcc.Revision(h.rng.Int64N(4))
 				if to > floor[g] {
-					if _, err := e.GC(context.Background(), groupSpan(g), floor[g], to, nil); err != nil {
+					if _, err := collect(context.Background(), e, groupSpan(g), floor[g], to); err != nil {
 						t.Fatal(err)
 					}
 					m.GC(groupSpan(g), floor[g], to)

@@ -20,7 +20,7 @@ func TestDifferential(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			w := &world{t: t, h: newHistory(seed), fs: vfs.NewMem(), m: mvcc.NewMemStore()}
+			w := &world{t: t, h: newHistory(seed), fs: vfs.NewMem(), m: mvcc.NewMemStore(), old: true}
 			w.e = openMem(t, w.fs)
 			for range steps {
 				w.step()
@@ -42,6 +42,7 @@ type world struct {
 	e     *Engine
 	m     *mvcc.MemStore
 	floor [5]mvcc.Revision // per group
+	old   bool             // writes are in format 2
 
 	pin     *Snapshot // with what it showed when it was taken
 	pinAt   mvcc.Revision
@@ -52,6 +53,7 @@ func (w *world) step() {
 	group := uint64(1 + w.h.rng.IntN(4))
 	switch p := w.h.rng.IntN(100); {
 	case p < 5 && w.h.rev > 60: // most histories have all stages of the migration
+		w.old = false
 		migrateSome(w.t, w.e, w.h.rng.IntN(12))
 	case p < 70:
 		w.write(group)
@@ -86,14 +88,14 @@ func (w *world) must(err error) {
 
 func (w *world) write(group uint64) {
 	events, position := w.h.batch(group)
-	commit(w.t, w.e, group, events, position)
+	commit(w.t, writerOf(w.e, w.old), group, events, position)
 	commit(w.t, w.m, group, events, position)
 }
 
 func (w *world) gc(group uint64) {
 	from := w.floor[group]
 	to := from + mvcc.Revision(w.h.rng.Int64N(int64(w.h.rev-from+1)))
-	got, err := w.e.GC(context.Background(), groupSpan(group), from, to, nil)
+	got, err := collect(context.Background(), w.e, groupSpan(group), from, to)
 	w.must(err)
 	want := w.m.GC(groupSpan(group), from, to)
 	if got.Removed != want.Removed || got.Bytes != want.Bytes || !got.Complete {

@@ -9,9 +9,9 @@
 // pins what is the caller's knowledge (C1, C2).
 //
 // The life of an Engine: Open, many batches and reads from any goroutine, OnFlush after each
-// flush so that logs can be cut at DurablePosition (D6), GC, Snapshot/Export on one node and
-// Import/Install on another (D3), Upgrade and Migrate once, Close, which flushes. The Engine owns one goroutine besides
-// Pebble's; Close waits for it.
+// flush so that logs can be cut at DurablePosition (D6), GCRanges, Snapshot/Export on one node and
+// Import/Install on another (D3), Migrate for old data, Close, which flushes. The Engine owns one
+// goroutine besides Pebble's; Close waits for it.
 package engine
 
 import (
@@ -191,7 +191,8 @@ var _ mvcc.Store = (*Engine)(nil)
 
 var keyTotals = []byte{spaceMeta, 't', 'o', 't', 'a', 'l', 's'}
 
-// Open opens the store in o.Dir, creating it when the directory is empty or missing.
+// Open opens the store in o.Dir, creating it when the directory is empty or missing. It raises an older directory to
+// the current format; Inspect and Fork leave one unchanged.
 func Open(o Options) (*Engine, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -200,7 +201,7 @@ func Open(o Options) (*Engine, error) {
 	if err := o.FS.MkdirAll(o.Dir, 0o755); err != nil {
 		return nil, fmt.Errorf("engine: create %s: %w", o.Dir, err)
 	}
-	upgraded, err := checkFormat(o.FS, o.Dir)
+	format, err := checkFormat(o.FS, o.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -212,7 +213,6 @@ func Open(o Options) (*Engine, error) {
 		return nil, err
 	}
 	e := &Engine{o: o, Needed: needed, fatal: make(chan struct{}), separation: newSeparation(), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
-	e.migration.upgraded.Store(upgraded)
 	e.o.FS = timedFS{withSpace(needed, o.Space), &e.diskOps}
 	e.pressure.growing.Store(true)
 	e.pacer = newPacer(o.MemTableBytes, func() bool { return o.MayPace != nil && o.MayPace() && !e.spaceIsShort() })
@@ -230,6 +230,9 @@ func Open(o Options) (*Engine, error) {
 		e.reportTo = e
 	}
 	if err := e.load(); err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	if err := e.beginMigration(format); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	e.onNotify(false) // the last run may have left a backlog

@@ -179,7 +179,7 @@ func TestConcurrentUse(t *testing.T) {
 	})
 	loop(func() error { _, _, err := e.Get([]byte{1}, mvcc.Latest); return err })
 	loop(func() error {
-		_, err := e.GC(context.Background(), mvcc.Span{}, 0, mvcc.Revision(e.maxMod.Load()/2), nil)
+		_, err := collect(context.Background(), e, mvcc.Span{}, 0, mvcc.Revision(e.maxMod.Load()/2))
 		return err
 	})
 	loop(e.Flush)

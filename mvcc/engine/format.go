@@ -12,7 +12,7 @@ import (
 // A format is the layout of a store directory: keys, values, comparer and merger as this
 // package writes them. Every change that older code could misread needs a new one.
 const (
-	// formatFirst is that of releases 0.1 and 0.2, and of every directory until Upgrade.
+	// formatFirst is only read. Open raises it.
 	formatFirst = 2
 	// formatMetadata may also hold versions with their metadata in the key.
 	formatMetadata = 3
@@ -30,28 +30,28 @@ var ErrFormat = errors.New("engine: directory cannot be opened by this version")
 
 // checkFormat reads the directory's format record, or writes one into a directory without
 // Pebble's files. It comes before Pebble opens anything, so that a newer store is left untouched.
-func checkFormat(fs vfs.FS, dir string) (upgraded bool, err error) {
+func checkFormat(fs vfs.FS, dir string) (format int, err error) {
 	path := fs.PathJoin(dir, formatFile)
 	f, err := fs.Open(path)
 	if isNotExist(err) {
-		return false, createFormat(fs, dir)
+		return formatMetadata, createFormat(fs, dir)
 	}
 	if err != nil {
-		return false, fmt.Errorf("engine: %w", err)
+		return 0, fmt.Errorf("engine: %w", err)
 	}
 	text, err := io.ReadAll(io.LimitReader(f, 256))
 	if err = errors.Join(err, f.Close()); err != nil {
-		return false, fmt.Errorf("engine: read %s: %w", path, err)
+		return 0, fmt.Errorf("engine: read %s: %w", path, err)
 	}
 	var v int
 	if _, err := fmt.Sscanf(string(text), formatFmt, &v); err != nil {
-		return false, fmt.Errorf("%w: %s does not name a format: %q", ErrFormat, path, text)
+		return 0, fmt.Errorf("%w: %s does not name a format: %q", ErrFormat, path, text)
 	}
 	if v != formatFirst && v != formatMetadata {
-		return false, fmt.Errorf("%w: %s says format %d, this version knows %d and %d: use the version that wrote it, or an empty directory",
+		return 0, fmt.Errorf("%w: %s says format %d, this version knows %d and %d: use the version that wrote it, or an empty directory",
 			ErrFormat, path, v, formatFirst, formatMetadata)
 	}
-	return v == formatMetadata, nil
+	return v, nil
 }
 
 func createFormat(fs vfs.FS, dir string) error {
@@ -64,17 +64,17 @@ func createFormat(fs vfs.FS, dir string) error {
 			return fmt.Errorf("%w: %s holds %s but no %s file", ErrFormat, dir, name, formatFile)
 		}
 	}
-	return writeFormat(fs, dir, formatFirst)
+	return writeFormat(fs, dir)
 }
 
-// writeFormat replaces the format record atomically and durably.
-func writeFormat(fs vfs.FS, dir string, format int) error {
+// writeFormat records the current format atomically and durably.
+func writeFormat(fs vfs.FS, dir string) error {
 	tmp := fs.PathJoin(dir, formatTmpFile)
 	f, err := fs.Create(tmp, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return fmt.Errorf("engine: %w", err)
 	}
-	_, err = fmt.Fprintf(f, formatFmt, format)
+	_, err = fmt.Fprintf(f, formatFmt, formatMetadata)
 	if err == nil {
 		err = f.Sync()
 	}

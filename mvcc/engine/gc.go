@@ -27,46 +27,20 @@ const (
 // gcLimits bound a chunk; tests make them tiny.
 type gcLimits struct{ visits, removes int }
 
-// GC removes the versions of span that a compaction at `to` makes unreachable, with their index
-// records (R3). For each key it keeps the newest version <= to, unless that is a tombstone below
-// `to`; a tombstone exactly at `to` stays, as in etcd.
+// GCRanges removes the versions that a compaction makes unreachable, with their index records (R3). The ranges are
+// disjoint and in key order. Each key keeps its newest version at or below To, unless that is a tombstone below To. A
+// tombstone exactly at To stays, as in etcd.
 //
-// It walks the revision index over [from, to], so the cost follows what changed. `from` is the
-// `to` of the last collection of this span that completed, or the floor that the span's snapshot
-// came with; 0 walks everything. The record at `from` itself is visited again because a tombstone
-// kept there falls now. Versions superseded only by records below `from` do not exist by the premise.
+// One walk of the revision index over [From, To] serves all ranges, so the cost follows what changed. From itself is
+// visited again, because a tombstone that was kept there goes now. A range that was never collected, as after a
+// snapshot, has its own keys walked instead: the index covers the whole store.
 //
-// The caller has written the new floor into the region's state before (C1), and no read below it
-// may be running but on a Snapshot. A collection that was cut short (by an error, by pace, by a
-// crash) is repeated with the same `from`; what it removed stays removed. pace is called after
-// each chunk, outside all locks, with the number of records visited and versions removed; it may
-// sleep, and its error ends the collection.
-func (e *Engine) GC(ctx context.Context, span mvcc.Span, from, to mvcc.Revision, pace func(n int) error) (st mvcc.GCStats, err error) {
-	if span.Empty() || to < from {
-		return mvcc.GCStats{Complete: true}, nil
-	}
-	run := e.installs.beginGC()
-	defer e.installs.endGC(run)
-	ranges := []mvcc.GCRange{{Span: span, From: from, To: to}}
-	c := &gcChunk{e: e, run: run, ranges: ranges, indexed: []*mvcc.GCRange{&ranges[0]}, to: to}
-	err = c.collectIndexed(ctx, &st, from, func() error {
-		switch {
-		case ranges[0].Abandoned:
-			return ErrSpanReplaced
-		case pace != nil:
-			return pace(c.visited + c.sought + c.removed)
-		}
-		return nil
-	})
-	st.Complete = err == nil
-	return st, err
-}
-
-// GCRanges is GC for disjoint ranges in key order, with one walk of the revision index for all of them. A range that
-// was never collected, as after a snapshot, has its own keys walked instead: the index covers the whole store.
+// The caller has already written the new floor into the region's state (C1), and only reads on a Snapshot may still
+// run below it. A collection that was cut short is repeated with the same From; what it removed stays removed.
 //
-// pace is called after each chunk, and before the first; from that call on no import goes unnoticed. If there is
-// no error, the ranges that are not Abandoned are complete.
+// pace is called before the first chunk and after each, outside all locks. It may sleep, and its error ends the
+// collection. From its first call on, a range that meets an import is Abandoned, because its floor is out of date. If
+// there is no error, the other ranges are complete.
 func (e *Engine) GCRanges(ctx context.Context, ranges []mvcc.GCRange, pace func() error) (st mvcc.GCStats, err error) {
 	run := e.installs.beginGC()
 	defer e.installs.endGC(run)

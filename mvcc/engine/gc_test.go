@@ -15,16 +15,18 @@ import (
 // the floor answer as before, and the collection, repeated with the same bounds, ends where an
 // undisturbed one does.
 func TestGCCutShort(t *testing.T) {
+	t.Run("by keys", func(t *testing.T) { cutGCShort(t, 0) })
+	t.Run("by the index", func(t *testing.T) { cutGCShort(t, 1) })
+}
+
+func cutGCShort(t *testing.T, from mvcc.Revision) {
 	h := newHistory(11)
 	fs := vfs.NewCrashableMem()
 	e := openMem(t, fs)
 	m := mvcc.NewMemStore()
 	for i := range 150 {
-		if i == 75 {
-			succeeds(t, e.Upgrade())
-		}
 		events, position := h.batch(1)
-		commit(t, e, 1, events, position)
+		commit(t, writerOf(e, i < 75), 1, events, position)
 		commit(t, m, 1, events, position)
 	}
 	if err := e.Flush(); err != nil {
@@ -47,8 +49,8 @@ func TestGCCutShort(t *testing.T) {
 	m.GC(mvcc.Span{}, 0, floor)
 	stop := errors.New("stop")
 	for chunk := 1; ; chunk++ {
-		n := 0
-		st, err := e.GC(context.Background(), mvcc.Span{}, 0, floor, func(int) error {
+		n := -1 // the first call precedes all chunks
+		st, err := e.GCRanges(context.Background(), []mvcc.GCRange{{From: from, To: floor}}, func() error {
 			if n++; n == chunk {
 				return stop
 			}
@@ -103,7 +105,7 @@ func TestGCRanges(t *testing.T) {
 		for range 60 {
 			g := 1 + h.rng.Uint64N(groups)
 			events, position := h.batch(g)
-			commit(t, e, g, events, position)
+			commit(t, writerOf(e, round < 4), g, events, position)
 			commit(t, m, g, events, position)
 		}
 		var ranges []mvcc.GCRange

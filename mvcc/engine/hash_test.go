@@ -131,7 +131,7 @@ func (r *replay) txn(w []string) {
 
 func (r *replay) compact(to mvcc.Revision) {
 	if r.gc {
-		if _, err := r.e.GC(context.Background(), mvcc.Span{}, r.floor, to, nil); err != nil {
+		if _, err := collect(context.Background(), r.e, mvcc.Span{}, r.floor, to); err != nil {
 			r.t.Fatal(err)
 		}
 	}

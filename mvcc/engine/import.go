@@ -27,9 +27,6 @@ type Import struct {
 	fresh follow // what follows from them, and records of the system space
 	err   error  // sticky
 
-	upgraded bool // versions are staged in format 3
-	closed   bool
-
 	last     []byte // last key taken
 	key      []byte // that one in format 3
 	scratch  []byte
@@ -58,7 +55,6 @@ func (e *Engine) NewImport(group uint64, span mvcc.Span) (*Import, error) {
 		return nil, err
 	}
 	i := &Import{e: e, group: group, span: span, dir: dir}
-	i.upgraded = e.migration.beginWriter()
 	i.in.head, i.in.add = i.checkSpan, i.add
 	i.data = e.newTables(dir, "data")
 	i.counts = e.counts.NewBuilder(span)
@@ -167,11 +163,8 @@ func (i *Import) add(key, value []byte) error {
 	i.totals.add(&v, 0)
 	i.counts.Add(&v)
 	i.maxMod = max(i.maxMod, int64(v.Mod))
-	if i.upgraded {
-		i.key = appendMetadata(append(i.key[:0], key[:splitKey(key)]...), &v)
-		key, value = i.key, v.Value
-	}
-	if err := i.data.set(key, value); err != nil {
+	i.key = appendMetadata(append(i.key[:0], key[:splitKey(key)]...), &v)
+	if err := i.data.set(i.key, v.Value); err != nil {
 		return err
 	}
 	return i.fresh.version(&v)
@@ -347,10 +340,6 @@ func mergeSlots(t *tables, fresh, stale *slotSorter) (err error) {
 
 // Close removes what was staged. Installed tables have links of their own.
 func (i *Import) Close() error {
-	if !i.closed {
-		i.closed = true
-		i.e.migration.endWriter(i.upgraded)
-	}
 	err := i.data.closeTable()
 	if i.err == nil {
 		i.err = errors.New("closed")

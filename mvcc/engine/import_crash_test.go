@@ -92,7 +92,7 @@ func installCrash(t *testing.T, seed uint64, overlap bool) {
 	for range 30 { // this does not
 		write(moved, source, m)
 	}
-	if _, err := source.GC(context.Background(), groupSpan(moved), 0, h.rev-20, nil); err != nil {
+	if _, err := collect(context.Background(), source, groupSpan(moved), 0, h.rev-20); err != nil {
 		t.Fatal(err)
 	}
 	m.GC(groupSpan(moved), 0, h.rev-20)

@@ -154,11 +154,9 @@ func TestInstallVoidsGC(t *testing.T) {
 	e.gc = gcLimits{visits: 1 << 20, removes: 1 << 20}
 	i := stage(t, e, 1, stream)
 	i.beforeIngest = func() {
-		if _, err := e.GC(context.Background(), groupSpan(1), 0, 1000, nil); !errors.Is(err, ErrSpanReplaced) {
-			t.Errorf("collection during install: %v", err)
-		}
-		if _, err := e.GC(context.Background(), groupSpan(2), 0, 1000, nil); err != nil {
-			t.Errorf("collection of another span: %v", err)
+		during := []mvcc.GCRange{{Span: groupSpan(1), From: 1, To: 1000}, {Span: groupSpan(2), From: 1, To: 1000}}
+		if _, err := e.GCRanges(t.Context(), during, func() error { return nil }); err != nil || !during[0].Abandoned || during[1].Abandoned {
+			t.Errorf("collection during the install: %v, %v", during, err)
 		}
 	}
 	ranges := []mvcc.GCRange{{Span: groupSpan(1), To: 1000}, {Span: groupSpan(2), To: 1000}}

@@ -29,8 +29,6 @@ type Inspector struct {
 	db    *pebble.DB
 	popt  *pebble.Options
 	files []File
-
-	upgraded bool
 }
 
 // File is a table or blob file that the store needs.
@@ -47,11 +45,10 @@ func Inspect(fs vfs.FS, dir string) (*Inspector, error) {
 	if _, err := fs.Stat(fs.PathJoin(dir, formatFile)); isNotExist(err) {
 		return nil, fmt.Errorf("%w: %s", ErrNoStore, dir)
 	}
-	upgraded, err := checkFormat(fs, dir)
-	if err != nil {
+	if _, err := checkFormat(fs, dir); err != nil {
 		return nil, err
 	}
-	in := &Inspector{fs: fs, dir: dir, upgraded: upgraded}
+	in := &Inspector{fs: fs, dir: dir}
 	if err := in.open(nil); err != nil {
 		return nil, err
 	}
@@ -113,9 +110,6 @@ func liveFiles(db *pebble.DB) (files []File) {
 
 // Close releases the store.
 func (in *Inspector) Close() error { return errors.Join(in.Snapshot.Close(), in.db.Close()) }
-
-// Upgraded is Engine.Upgraded.
-func (in *Inspector) Upgraded() bool { return in.upgraded }
 
 // Files returns the files that the manifest names.
 func (in *Inspector) Files() []File { return in.files }

@@ -1,17 +1,11 @@
 package engine
 
 import (
-	"errors"
 	"slices"
 	"sync"
 
 	"braid/mvcc"
 )
-
-// ErrSpanReplaced says that a collection met an import of its span. What it was asked to remove
-// was decided on a state, and against a floor, that no longer exists (A11): the caller reads the
-// floor that came with the import and starts again.
-var ErrSpanReplaced = errors.New("engine: span was replaced by a snapshot")
 
 // installs keeps collections and imports of overlapping spans apart: a collection abandons the
 // ranges that meet an import.

@@ -66,7 +66,6 @@ func BenchmarkLargeStore(b *testing.B) {
 	e, err := Open(Options{Dir: b.TempDir()})
 	succeeds(b, err)
 	defer func() { succeeds(b, e.Close()) }()
-	succeeds(b, e.Upgrade())
 	s := &largeStore{e, rand.New(rand.NewPCG(1, 1)), rand.NewChaCha8([32]byte{}), 1, make([]mvcc.Version, keys)}
 	for i := range s.newest {
 		s.newest[i].Key = benchKey(i)
@@ -99,7 +98,7 @@ func BenchmarkLargeStore(b *testing.B) {
 	})
 	var removed int
 	measure("collected", func() int {
-		st, err := e.GC(b.Context(), mvcc.Span{}, loaded, s.rev, nil)
+		st, err := collect(b.Context(), e, mvcc.Span{}, loaded, s.rev)
 		succeeds(b, err)
 		removed = int(st.Removed)
 		return removed

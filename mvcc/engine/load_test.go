@@ -50,7 +50,7 @@ func load(ctx context.Context, t *testing.T, e *Engine, versions []mvcc.Version)
 func TestLoadWritesTheIndexWithoutLookups(t *testing.T) {
 	versions := backupVersions(10_000)
 	loaded, written := openSmall(t), openSmall(t)
-	succeed(t, loaded.UpgradeEmpty(), load(t.Context(), t, loaded, versions))
+	succeeds(t, load(t.Context(), t, loaded, versions))
 	putInBatches(t, written.NewBatch, versions)
 
 	lookups := func(e *Engine) int64 { return e.db.Metrics().Filter.Hits + e.db.Metrics().Filter.Misses }
@@ -86,8 +86,5 @@ func TestLoadFailures(t *testing.T) {
 	e := openSmall(t)
 	if err := load(t.Context(), t, e, versions); !errors.Is(err, mvcc.ErrSlotTaken) {
 		t.Errorf("a load of two keys with one slot returned %v", err)
-	}
-	if err := e.UpgradeEmpty(); err == nil || e.Upgraded() {
-		t.Errorf("UpgradeEmpty of a store with versions returned %v", err)
 	}
 }

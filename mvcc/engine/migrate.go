@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -19,35 +18,11 @@ var ErrBusy = errors.New("engine: busy")
 // keyMigration holds the state of the migration: plain1 uvarint(bytes passed) next key. Without a next key it is done.
 var keyMigration = []byte{spaceMeta, 'm', 'i', 'g', 'r', 'a', 't', 'i', 'o', 'n'}
 
-// migration takes the engine from format 2 to format 3.
+// migration rewrites the versions that are still in format 2. New ones are always written in format 3.
 type migration struct {
-	upgrading sync.Mutex
-	upgraded  atomic.Bool // the directory has format 3
-	// oldWriters counts the open batches and imports that write format 2. Their records could land behind the walk.
-	oldWriters atomic.Int64
-
 	next   []byte       // the first engine key not passed yet; guarded by Engine.rewriting
 	passed atomic.Int64 // logical bytes before next
 	done   atomic.Bool
-}
-
-// beginWriter returns whether a new batch or import writes format 3. It must pass the result to endWriter.
-func (m *migration) beginWriter() (upgraded bool) {
-	if m.upgraded.Load() {
-		return true
-	}
-	m.oldWriters.Add(1)
-	if m.upgraded.Load() { // the walk may have begun without seeing this writer
-		m.oldWriters.Add(-1)
-		return true
-	}
-	return false
-}
-
-func (m *migration) endWriter(upgraded bool) {
-	if !upgraded {
-		m.oldWriters.Add(-1)
-	}
 }
 
 func (m *migration) load(db *pebble.DB) (err error) {
@@ -77,36 +52,27 @@ func (m *migration) set(next []byte, passed int64) {
 	m.done.Store(len(next) == 0)
 }
 
-// Upgrade makes the engine write format 3 from now on. Releases before 0.3 then refuse the directory, so it must wait
-// for cluster version 4 (V1). Repeating it does nothing.
-func (e *Engine) Upgrade() error {
-	m := &e.migration
-	m.upgrading.Lock()
-	defer m.upgrading.Unlock()
-	if m.upgraded.Load() {
+// beginMigration precedes the first write. It raises the directory's format, so that releases which know only format 2
+// refuse it. A store without versions has nothing to rewrite.
+func (e *Engine) beginMigration(format int) error {
+	if format < formatMetadata {
+		if err := writeFormat(e.o.FS, e.o.Dir); err != nil {
+			return err
+		}
+	}
+	if e.migration.done.Load() || e.maxMod.Load() != 0 {
 		return nil
 	}
-	if err := writeFormat(e.o.FS, e.o.Dir, formatMetadata); err != nil {
-		return err
+	if err := e.db.Set(keyMigration, encodeMigration(nil, 0), pebble.NoSync); err != nil {
+		return fmt.Errorf("engine: state of the migration: %w", err)
 	}
-	m.upgraded.Store(true)
+	e.migration.set(nil, 0)
 	return nil
 }
 
-// UpgradeEmpty is Upgrade for an engine without versions, which leaves nothing to migrate.
-func (e *Engine) UpgradeEmpty() error {
-	if e.LogicalBytes() != 0 {
-		return errors.New("engine: the store has versions")
-	}
-	if err := e.Upgrade(); err != nil {
-		return err
-	}
-	_, err := e.Migrate()
-	return err
+func encodeMigration(next []byte, passed int64) []byte {
+	return append(binary.AppendUvarint([]byte{plain1}, uint64(passed)), next...)
 }
-
-// Upgraded reports whether the directory has format 3.
-func (e *Engine) Upgraded() bool { return e.migration.upgraded.Load() }
 
 // Migrated estimates the share of the data that Migrate has passed. It is 1 only when no record in format 2 is left.
 func (e *Engine) Migrated() float64 {
@@ -116,7 +82,7 @@ func (e *Engine) Migrated() float64 {
 	return min(float64(e.migration.passed.Load())/float64(max(e.LogicalBytes(), 1)), 0.99)
 }
 
-// Migrate rewrites the next few records of an upgraded engine in format 3, and returns their logical bytes. Call it
+// Migrate rewrites the next few records in format 3, and returns their logical bytes. Call it
 // until Migrated returns 1; it resumes after a restart. After ErrBusy or ErrNoRoom it has changed nothing.
 //
 // A record is replaced in one batch, which also holds the cursor, so readers and a crash see it exactly once. Batches
@@ -126,13 +92,11 @@ func (e *Engine) Migrate() (rewritten int64, err error) {
 	switch {
 	case m.done.Load():
 		return 0, nil
-	case !m.upgraded.Load():
-		return 0, errors.New("engine: migration before the upgrade")
 	case e.spaceIsShort(): // the old values stay on disk until they are reclaimed
 		return 0, ErrNoRoom
 	case e.o.TolerateCorruption: // no LSM compaction would remove the old records
 		return 0, ErrBusy
-	case m.oldWriters.Load() > 0 || e.pressure.behind.Load() || e.Stalled():
+	case e.pressure.behind.Load() || e.Stalled():
 		return 0, ErrBusy
 	}
 	e.rewriting.Lock()
@@ -149,7 +113,7 @@ func (e *Engine) Migrate() (rewritten int64, err error) {
 		err = e.finish(it, s.fill(it, e.gc.visits, min(migrationStepBytes, int(e.o.MemTableBytes/16))))
 	}
 	if err == nil {
-		err = s.b.Set(keyMigration, append(binary.AppendUvarint([]byte{plain1}, uint64(s.passed)), s.next...), nil)
+		err = s.b.Set(keyMigration, encodeMigration(s.next, s.passed), nil)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("engine: migrate: %w", err)

@@ -31,10 +31,9 @@ func formats(t testing.TB, e *Engine) (old, upgraded int) {
 	return old, upgraded
 }
 
-// migrateSome upgrades the engine and takes up to so many steps. It checks what Migrated promises.
+// migrateSome takes up to so many steps. It checks what Migrated promises.
 func migrateSome(t testing.TB, e *Engine, steps int) {
 	t.Helper()
-	succeeds(t, e.Upgrade())
 	for ; steps > 0 && e.Migrated() < 1; steps-- {
 		if _, err := e.Migrate(); errors.Is(err, ErrBusy) {
 			succeeds(t, e.pause(t.Context()))
@@ -66,31 +65,52 @@ func fill(t testing.TB, h *history, batches int, stores ...mvcc.Store) {
 }
 
 // Releases 0.1 and 0.2 open a directory if its format is 2, and then expect no other record.
-func TestNothingIsUpgradedUnasked(t *testing.T) {
+func TestFormatIsDurableBeforeTheFirstWrite(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	format := func() string {
+	checkFormatFile := func(want string) {
+		t.Helper()
 		f, err := fs.CrashClone(vfs.CrashCloneCfg{}).Open("db/FORMAT")
 		succeeds(t, err)
 		text, err := io.ReadAll(f)
 		succeeds(t, errors.Join(err, f.Close()))
-		return string(text)
+		compare(t, string(text), want)
 	}
+	h, e := newHistory(1), openMem(t, fs)
+	checkFormatFile("braid engine 3\n")
+	fill(t, h, 40, format2{e})
+	succeeds(t, e.Close())
+	f, err := fs.Create("db/FORMAT", vfs.WriteCategoryUnspecified)
+	succeeds(t, err)
+	_, err = f.Write([]byte("braid engine 2\n"))
+	succeed(t, err, f.Sync(), f.Close(), syncDir(fs, "db"))
+
+	in, err := Inspect(fs, "db")
+	succeeds(t, err)
+	want := dump(t, in, mvcc.Span{}, h.rev/2, mvcc.Latest)
+	succeeds(t, in.Close())
+	checkFormatFile("braid engine 2\n")
+
+	e = openMem(t, fs)
+	defer func() { succeeds(t, e.Close()) }()
+	checkFormatFile("braid engine 3\n")
+	if old, upgraded := formats(t, e); old == 0 || upgraded > 0 || e.Migrated() != 0 {
+		t.Errorf("%d old and %d new versions, and the migration is at %v", old, upgraded, e.Migrated())
+	}
+	migrateAll(t, e)
+	compare(t, dump(t, e, mvcc.Span{}, h.rev/2, mvcc.Latest), want)
+}
+
+func TestNewEngineHasNothingToMigrate(t *testing.T) {
+	fs := vfs.NewMem()
 	h, e, source := newHistory(1), openMem(t, fs), openMem(t, vfs.NewMem())
 	defer func() { succeeds(t, errors.Join(e.Close(), source.Close())) }()
-	succeeds(t, source.Upgrade())
-	fill(t, h, 40, e, source)
+	fill(t, h, 40, e, format2{source})
 	stream, position := export(t, source, 2)
 	install(t, e, 2, stream, position)
-	if _, err := e.Migrate(); err == nil {
-		t.Error("migrated before the upgrade")
-	}
-	succeeds(t, e.Flush())
-	if old, upgraded := formats(t, e); old == 0 || upgraded > 0 || format() != "braid engine 2\n" || e.Migrated() != 0 {
-		t.Errorf("%d old and %d new versions in %q", old, upgraded, format())
-	}
-	succeeds(t, e.Upgrade())
-	if got := format(); got != "braid engine 3\n" {
-		t.Errorf("durable format %q after the upgrade", got)
+	succeeds(t, e.Close())
+	e = openMem(t, fs)
+	if old, upgraded := formats(t, e); old > 0 || upgraded == 0 || e.Migrated() != 1 {
+		t.Errorf("%d old and %d new versions, and the migration is at %v", old, upgraded, e.Migrated())
 	}
 }
 
@@ -111,11 +131,11 @@ func TestFormatsLookAlike(t *testing.T) {
 		succeeds(t, errors.Join(err, hashErr, s.Export(t.Context(), mvcc.Span{}, &stream), s.Close()))
 		return fmt.Sprintf("digest %x, hash %x, %d bytes, stream %x", digest, crc, e.LogicalBytes(), stream.Bytes())
 	}
-	fill(t, h, 60, old, e)
+	fill(t, h, 60, format2{old}, format2{e})
 	rounds := 0
 	for ; e.Migrated() < 1; rounds++ {
 		migrateSome(t, e, 5)
-		fill(t, h, 2, old, e)
+		fill(t, h, 2, format2{old}, e)
 		compare(t, view(e), view(old))
 	}
 	if rounds < 3 {
@@ -134,10 +154,7 @@ func TestRewritesAcrossTheUpgrade(t *testing.T) {
 				e, m := openMem(t, vfs.NewMem()), mvcc.NewMemStore()
 				defer func() { succeeds(t, e.Close()) }()
 				for i, v := range writes {
-					if i == upgradeAt {
-						succeeds(t, e.Upgrade())
-					}
-					commit(t, e, 1, []mvcc.Version{v}, []byte{1})
+					commit(t, writerOf(e, i < upgradeAt), 1, []mvcc.Version{v}, []byte{1})
 				}
 				commit(t, m, 1, []mvcc.Version{first, put}, []byte{1})
 				check := func() {
@@ -148,7 +165,7 @@ func TestRewritesAcrossTheUpgrade(t *testing.T) {
 				check()
 				migrateAll(t, e)
 				check()
-				_, err := e.GC(t.Context(), mvcc.Span{}, 1, 3, nil)
+				_, err := collect(t.Context(), e, mvcc.Span{}, 1, 3)
 				succeeds(t, err)
 				m.GC(mvcc.Span{}, 1, 3)
 				check()
@@ -160,33 +177,11 @@ func TestRewritesAcrossTheUpgrade(t *testing.T) {
 	}
 }
 
-func TestMigrationWaitsForOldWriters(t *testing.T) {
-	h, e := newHistory(3), openMem(t, vfs.NewMem())
-	defer func() { succeeds(t, e.Close()) }()
-	fill(t, h, 20, e)
-	stream, position := export(t, e, 1)
-	staged, batch := stage(t, e, 1, stream), e.NewBatch()
-	succeeds(t, e.Upgrade())
-	for _, finish := range []func() error{
-		func() error { return errors.Join(staged.Install(position), staged.Close()) },
-		func() error {
-			return errors.Join(batch.Put(&mvcc.Version{Key: []byte{0}, Mod: 999, Create: 999, Version: 1}), batch.Commit(), batch.Close())
-		},
-	} {
-		if _, err := e.Migrate(); !errors.Is(err, ErrBusy) {
-			t.Fatalf("a step beside a writer of the old format: %v", err)
-		}
-		succeeds(t, finish())
-	}
-	migrateAll(t, e)
-}
-
 func TestMigrationYieldsToAnInstall(t *testing.T) {
 	h, e := newHistory(4), openMem(t, vfs.NewMem())
 	defer func() { succeeds(t, e.Close()) }()
-	fill(t, h, 20, e)
+	fill(t, h, 20, format2{e})
 	stream, position := export(t, e, 1)
-	succeeds(t, e.Upgrade())
 	i := stage(t, e, 1, stream)
 	i.beforeIngest = func() {
 		if n, err := e.Migrate(); !errors.Is(err, ErrBusy) {
@@ -208,7 +203,7 @@ func TestMigrationPausesAndResumes(t *testing.T) {
 	e, err := Open(Options{Dir: "db", FS: fs, Space: space})
 	succeeds(t, err)
 	e.gc.visits = 7
-	fill(t, newHistory(5), 50, e)
+	fill(t, newHistory(5), 50, format2{e})
 	migrateSome(t, e, 10)
 	space.short.Store(true)
 	progress := e.Migrated()
@@ -222,8 +217,8 @@ func TestMigrationPausesAndResumes(t *testing.T) {
 	succeeds(t, e.Close())
 	e = openMem(t, crashed)
 	defer func() { succeeds(t, e.Close()) }()
-	if !e.Upgraded() || e.Migrated() != progress {
-		t.Errorf("upgraded %t, progress %v after a crash; want %v", e.Upgraded(), e.Migrated(), progress)
+	if e.Migrated() != progress {
+		t.Errorf("progress %v after a crash; want %v", e.Migrated(), progress)
 	}
 	migrateAll(t, e)
 }
@@ -237,8 +232,7 @@ func TestMigrationBesideOtherWriters(t *testing.T) {
 	for seed := range seeds {
 		w := &world{t: t, h: newHistory(seed), fs: vfs.NewMem(), m: mvcc.NewMemStore()}
 		w.e = openMem(t, w.fs)
-		fill(t, w.h, 200, w.e, w.m)
-		succeeds(t, w.e.Upgrade())
+		fill(t, w.h, 200, format2{w.e}, w.m)
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			for w.e.Migrated() < 1 {
@@ -286,7 +280,6 @@ func TestMetadataNeedsNoBlob(t *testing.T) {
 	o := Options{Dir: "db", FS: fs, TolerateCorruption: true}
 	e, err := Open(o)
 	succeeds(t, err)
-	succeeds(t, e.Upgrade())
 	key := []byte("k")
 	want := mvcc.Version{Key: key, Mod: 3, Sub: 1, Create: 2, Version: 2, Lease: -7, Value: make([]byte, 1000)}
 	commitVersions(t, e, mvcc.Version{Key: key, Mod: 2, Create: 2, Version: 1, Value: want.Value}, want)
@@ -314,7 +307,7 @@ func TestMetadataNeedsNoBlob(t *testing.T) {
 	unread("a count", err)
 	_, err = e.Middle(mvcc.Span{})
 	unread("sizing a split", err)
-	st, err := e.GC(t.Context(), mvcc.Span{}, 1, 3, nil)
+	st, err := collect(t.Context(), e, mvcc.Span{}, 1, 3)
 	unread("MVCC GC", err)
 	if st.Bytes != want.LogicalSize()+1000 {
 		t.Errorf("collected %+v", st)
@@ -329,7 +322,6 @@ func TestSmallObjectsCompress(t *testing.T) {
 	e, err := Open(Options{Dir: "db", FS: vfs.NewMem()})
 	succeeds(t, err)
 	defer func() { succeeds(t, e.Close()) }()
-	succeeds(t, e.Upgrade())
 	random := rand.NewChaCha8([32]byte{})
 	template := make([]byte, 870)
 	_, _ = random.Read(template) // never fails

@@ -126,6 +126,11 @@ func commit(t testing.TB, s mvcc.Store, group uint64, events []mvcc.Version, pos
 	}
 }
 
+// collect runs MVCC GC on one span, without pauses.
+func collect(ctx context.Context, e *Engine, span mvcc.Span, from, to mvcc.Revision) (mvcc.GCStats, error) {
+	return e.GCRanges(ctx, []mvcc.GCRange{{Span: span, From: from, To: to}}, func() error { return nil })
+}
+
 func openMem(t testing.TB, fs vfs.FS) *Engine {
 	t.Helper()
 	e, err := Open(Options{Dir: "db", FS: fs, MemTableBytes: 64 << 10, CacheBytes: 1 << 20, BucketKeys: 2,

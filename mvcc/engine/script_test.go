@@ -60,7 +60,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		out.WriteString(s.dump())
 	case "gc":
 		var st mvcc.GCStats
-		st, err = s.e.GC(context.Background(), span, arg("from", 0), arg("to", 0), nil)
+		st, err = collect(context.Background(), s.e, span, arg("from", 0), arg("to", 0))
 		fmt.Fprintf(&out, "removed=%d bytes=%d\n%s", st.Removed, st.Bytes, s.dump())
 	case "get":
 		var v mvcc.Version
@@ -135,7 +135,7 @@ func (s *script) txn(lines string, group uint64, position string) error {
 	return b.Commit()
 }
 
-// dump prints what Pebble holds.
+// dump prints what Pebble holds. The bytes in brackets are a version's metadata.
 func (s *script) dump() string {
 	it, err := s.e.db.NewIter(nil)
 	if err != nil {
@@ -144,7 +144,11 @@ func (s *script) dump() string {
 	defer it.Close()
 	var out strings.Builder
 	for ok := it.First(); ok; ok = it.Next() {
-		fmt.Fprintf(&out, "%v = %q\n", prettyKey(it.Key()), it.Value())
+		fmt.Fprint(&out, prettyKey(it.Key()))
+		if it.Key()[0] == spaceUser {
+			fmt.Fprintf(&out, " [% x]", keySuffix(it.Key())[revisionLen:])
+		}
+		fmt.Fprintf(&out, " = %q\n", it.Value())
 	}
 	return out.String()
 }

@@ -176,7 +176,7 @@ func (e *Engine) UnseparatedBytes() int64 { return e.separation.pendingBytes() }
 // periodically, and again at once if there was. It waits while space is short, and for the migration, which rewrites
 // the same values.
 func (e *Engine) Separate(ctx context.Context) (found bool, err error) {
-	if e.o.TolerateCorruption || e.Upgraded() && e.Migrated() < 1 {
+	if e.o.TolerateCorruption || e.Migrated() < 1 {
 		return false, nil
 	}
 	e.garbage.running.Lock()

@@ -27,7 +27,6 @@ func newSeparateStore(t *testing.T) *separateStore {
 	s.options = Options{Dir: "db", FS: vfs.NewMem(), Space: &s.space}
 	s.open()
 	t.Cleanup(func() { succeeds(t, s.Close()) })
-	succeeds(t, s.UpgradeEmpty())
 	return s
 }
 

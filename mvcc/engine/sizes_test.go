@@ -35,11 +35,8 @@ func TestSizesResumeAnywhereInBothFormats(t *testing.T) {
 	defer func() { succeeds(t, e.Close()) }()
 	var all []mvcc.Version
 	for i := range 120 {
-		if i == 60 {
-			succeeds(t, e.Upgrade())
-		}
 		events, position := h.batch(1 + uint64(i%3))
-		commit(t, e, 1+uint64(i%3), events, position)
+		commit(t, writerOf(e, i < 60), 1+uint64(i%3), events, position)
 		all = append(all, events...)
 	}
 	// The first of two writes in one revision is no version.

@@ -146,7 +146,7 @@ func TestReadsStopPayingForDeletions(t *testing.T) {
 						s.put(b, fmt.Sprintf("%02d/z/%0100d", i%queues, i), 0)
 					}
 				})
-				_, err := s.GC(t.Context(), mvcc.Span{}, 0, s.rev-others+1, nil)
+				_, err := collect(t.Context(), s.Engine, mvcc.Span{}, 0, s.rev-others+1)
 				succeed(t, err)
 				if restart {
 					succeed(t, s.Flush())
@@ -176,7 +176,7 @@ func TestReadsOfOverwrittenKeysWasteNothing(t *testing.T) {
 			s.put(b, fmt.Sprint(i%1000), 0)
 		}
 	})
-	_, err := s.GC(t.Context(), mvcc.Span{}, 0, s.rev, nil)
+	_, err := collect(t.Context(), s.Engine, mvcc.Span{}, 0, s.rev)
 	succeed(t, err)
 	if n, err := s.Count(mvcc.Span{}, mvcc.Latest); n != 1000 || err != nil || s.Metrics().WastedSteps != 0 {
 		t.Errorf("counted %d keys with %d wasted steps: %v", n, s.Metrics().WastedSteps, err)

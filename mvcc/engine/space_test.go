@@ -60,7 +60,7 @@ func putEvery(t *testing.T, e *Engine, step int, rev mvcc.Revision, size int) {
 func collectHalf(t *testing.T, e *Engine) {
 	t.Helper()
 	putEvery(t, e, 2, 4, 1)
-	_, err := e.GC(t.Context(), mvcc.Span{}, 0, 4, nil)
+	_, err := collect(t.Context(), e, mvcc.Span{}, 0, 4)
 	succeed(t, err)
 }
 

@@ -16,7 +16,6 @@ func TestSpanSizesAddUp(t *testing.T) {
 	for _, valueBytes := range []int{100, 1000} {
 		e, err := Open(Options{Dir: "db", FS: vfs.NewMem()})
 		succeeds(t, err)
-		succeeds(t, e.UpgradeEmpty())
 		random := rand.NewChaCha8([32]byte{})
 		for flush := range flushes { // every span overlaps a table of each
 			var versions []mvcc.Version

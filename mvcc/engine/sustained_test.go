@@ -71,7 +71,7 @@ func (s *sustained) cpuOf(work func()) time.Duration {
 
 // compact removes the history through a revision and reclaims its space, as a node does.
 func (s *sustained) compact(from, to mvcc.Revision) {
-	if _, err := s.GC(s.b.Context(), mvcc.Span{}, from, to, func(int) error { return nil }); err != nil {
+	if _, err := collect(s.b.Context(), s.Engine, mvcc.Span{}, from, to); err != nil {
 		s.b.Fatal(err)
 	}
 	if err := s.Reclaim(s.b.Context()); err != nil {

@@ -43,7 +43,7 @@ func TestThrottle(t *testing.T) {
 }
 
 func TestOnlyVersionsAreThrottled(t *testing.T) {
-	e := tenKeys(t)
+	e := tenKeys(t, false)
 	e.notify.stop()                     // it would reset the rate
 	e.notify.quit = make(chan struct{}) // for Close
 	e.throttle.setSublevels(l0SublevelsMax)
@@ -181,7 +181,7 @@ func TestThrottledGCHoldsNoLock(t *testing.T) {
 	}()
 	before := e.Metrics().LogicalBytes
 	wg.Go(func() {
-		if _, err := e.GC(t.Context(), mvcc.Span{}, 0, 3, nil); err != nil {
+		if _, err := collect(t.Context(), e, mvcc.Span{}, 0, 3); err != nil {
 			t.Error(err)
 		}
 	})

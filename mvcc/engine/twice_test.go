@@ -13,9 +13,14 @@ import (
 // lets a put in one inner transaction and a delete in a later one pass) leaves one version, the
 // last, and everything that walks the revision index meets it once.
 func TestKeyTwiceInOneRevision(t *testing.T) {
+	t.Run("format 2", func(t *testing.T) { writeKeyTwice(t, true) })
+	t.Run("format 3", func(t *testing.T) { writeKeyTwice(t, false) })
+}
+
+func writeKeyTwice(t *testing.T, old bool) {
 	e := openMem(t, vfs.NewMem())
 	defer e.Close()
-	b := e.NewBatch()
+	b := writerOf(e, old).NewBatch()
 	for _, v := range []mvcc.Version{
 		{Key: []byte("k"), Mod: 2, Sub: 0, Create: 2, Version: 1, Value: []byte("v")},
 		{Key: []byte("other"), Mod: 2, Sub: 1, Create: 2, Version: 1, Value: []byte("w")},

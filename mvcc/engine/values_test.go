@@ -96,7 +96,7 @@ func TestSpaceComesBack(t *testing.T) {
 	if n := e.DiskBytes(); n < rounds*hot<<10 {
 		t.Fatalf("%d bytes on the disk: nothing to give back", n)
 	}
-	st, err := e.GC(context.Background(), mvcc.Span{}, 0, rev, func(int) error { return nil })
+	st, err := collect(context.Background(), e, mvcc.Span{}, 0, rev)
 	if err != nil || !st.Complete {
 		t.Fatal(st, err)
 	}

@@ -48,9 +48,6 @@ type Options struct {
 	AcceptUnknownUsers bool
 	// SkipHash takes a database file without a checksum, as it lies in an etcd's data directory.
 	SkipHash bool
-	// CurrentFormat writes the engine format of cluster version 4, which releases 0.1 and 0.2 refuse. Otherwise the
-	// member rewrites all data once its cluster has that version.
-	CurrentFormat bool
 	// Cluster is optional. With it, Replicas limits the restore of a backup to this member's ranges; 0 restores all.
 	Cluster  *Cluster
 	Replicas int

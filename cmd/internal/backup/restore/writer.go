@@ -124,11 +124,6 @@ func (res *Result) createEngine(staging string, o Options, fill func(*engine.Eng
 		return err
 	}
 	defer func() { err = errors.Join(err, eng.Close()) }() // Close flushes
-	if o.CurrentFormat {
-		if err := eng.UpgradeEmpty(); err != nil {
-			return err
-		}
-	}
 	if err := fill(eng); err != nil {
 		return err
 	}

@@ -39,26 +39,23 @@ func TestWriterDetachesAcrossBatches(t *testing.T) {
 	}
 }
 
-func TestCurrentFormatLeavesNothingToMigrate(t *testing.T) {
-	source := lettersBackup(t)
-	for _, current := range []bool{false, true} {
-		dir := t.TempDir()
-		var percents []int64
-		_, err := Run(t.Context(), source, dir, Options{CurrentFormat: current, Progress: func(done, total int64) {
-			percents = append(percents, 100*done/total)
-		}})
-		check(t, err)
-		if !slices.IsSorted(percents) || !slices.Contains(percents, keysPercent) {
-			t.Errorf("the progress was %v", percents)
-		}
-		eng, err := engine.Open(engine.Options{Dir: filepath.Join(dir, StateDir)})
-		check(t, err)
-		if eng.Upgraded() != current || (eng.Migrated() == 1) != current {
-			t.Errorf("with CurrentFormat=%t: upgraded %t, migrated %v", current, eng.Upgraded(), eng.Migrated())
-		}
-		if got, want := eng.LiveKeys(), int64(len(keyList(letters))); got != want {
-			t.Errorf("restored %d keys, want %d", got, want)
-		}
-		check(t, eng.Close())
+func TestRestoreLeavesNothingToMigrate(t *testing.T) {
+	dir := t.TempDir()
+	var percents []int64
+	_, err := Run(t.Context(), lettersBackup(t), dir, Options{Progress: func(done, total int64) {
+		percents = append(percents, 100*done/total)
+	}})
+	check(t, err)
+	if !slices.IsSorted(percents) || !slices.Contains(percents, keysPercent) {
+		t.Errorf("the progress was %v", percents)
 	}
+	eng, err := engine.Open(engine.Options{Dir: filepath.Join(dir, StateDir)})
+	check(t, err)
+	if eng.Migrated() != 1 {
+		t.Errorf("the migration is at %v", eng.Migrated())
+	}
+	if got, want := eng.LiveKeys(), int64(len(keyList(letters))); got != want {
+		t.Errorf("restored %d keys, want %d", got, want)
+	}
+	check(t, eng.Close())
 }

@@ -160,11 +160,6 @@ func (s *Store) build(ctx context.Context) (missing []mvcc.Span, wait *inventory
 		return nil, nil, err
 	}
 	defer func() { err = errors.Join(err, fresh.Close()) }()
-	if old.in != nil && old.in.Upgraded() { // or the copy would be migrated again
-		if err := fresh.Upgrade(); err != nil {
-			return nil, nil, err
-		}
-	}
 	damaged, err := s.eachReplica(ctx, wanted, func(p *regionpb.Position) error { return old.copyReplica(ctx, fresh, &p.Descriptor) })
 	if err != nil {
 		return nil, nil, err

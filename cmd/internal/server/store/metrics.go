@@ -46,7 +46,7 @@ var (
 	descRewritten   = prometheus.NewDesc("braid_raftstore_wal_rewritten_bytes_total", "Bytes of live records moved out of old segments.", nil, nil)
 	descEngine      = prometheus.NewDesc("braid_mvcc_engine_bytes", "Sizes of the state engine.", []string{"kind"}, nil)
 	descReadAmp     = prometheus.NewDesc("braid_mvcc_engine_read_amplification", "Layers of the state engine that a read may have to look into.", nil, nil)
-	descMigrated    = prometheus.NewDesc("braid_mvcc_engine_migrated_ratio", "Share of the state engine that has the format of cluster version 4; 1 when the migration is done.", nil, nil)
+	descMigrated    = prometheus.NewDesc("braid_mvcc_engine_migrated_ratio", "Share of the state engine that has the current format; 1 when the migration is done.", nil, nil)
 	descUnseparated = prometheus.NewDesc("braid_mvcc_engine_unseparated_bytes", "Size of received tables whose values have yet to move to blob files.", nil, nil)
 	descCounted     = prometheus.NewDesc("braid_mvcc_stored_count_keys", "Live keys that the stored counts cover. A count has to scan the others.", nil, nil)
 	descStalls      = prometheus.NewDesc("braid_mvcc_engine_write_stalls_total", "Times the engine stopped writes, or slowed them to its lowest rate.", nil, nil)

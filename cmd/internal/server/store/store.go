@@ -20,7 +20,6 @@ type Store struct {
 
 	cfg      *Config
 	server   *host.Server
-	migrator *migrator
 	compared bool // the split keys; owned by reconcileLoop
 	ready    chan struct{}
 	nowReady func()
@@ -38,7 +37,6 @@ func New(config Config) *Store {
 	s.connect()
 	s.Disk = newDisk(cfg)
 	s.GC = &Collector{cfg: cfg, disk: s.Disk, reclaims: make(chan reclaimRequest), defrags: newDefragQueue()}
-	s.migrator = &migrator{cfg: cfg, wake: make(chan struct{}, 1)}
 	s.Leaders = newLeaders(cfg)
 	s.Load = newLoad(cfg, s.Client, s.Disk, s.Leaders.Standing)
 	cfg.Registry.MustRegister(&storeCollector{cfg: cfg})
@@ -62,9 +60,10 @@ func (s *Store) Run(ctx context.Context) {
 	reclaim := time.NewTimer(reclaimDelay) // a restart may have interrupted it
 	defer reclaim.Stop()
 	var wg sync.WaitGroup
-	for _, loop := range []func(context.Context){s.reconcileLoop, s.splitLoop, s.orphanLoop, s.flushLoop, s.Leaders.run, s.Disk.run, s.migrator.run} {
+	for _, loop := range []func(context.Context){s.reconcileLoop, s.splitLoop, s.orphanLoop, s.flushLoop, s.Leaders.run, s.Disk.run} {
 		wg.Go(func() { loop(ctx) })
 	}
+	wg.Go(func() { migrate(ctx, s.cfg) })
 	wg.Go(func() { maintainCounts(ctx, s.cfg) })
 	wg.Go(func() { logSweeps(ctx, s.cfg) })
 	wg.Go(func() { s.discardLoop(ctx, reclaim) })
@@ -81,9 +80,6 @@ func (s *Store) Close() { s.server.Pool.Close() }
 func (s *Store) Ready() <-chan struct{} { return s.ready }
 
 // DirectoryChanged reports a new directory or member table. It does not block.
-func (s *Store) DirectoryChanged() {
-	s.wake(host.TaskReconcile)
-	task.Wake(s.migrator.wake)
-}
+func (s *Store) DirectoryChanged() { s.wake(host.TaskReconcile) }
 
 func (s *Store) wake(t host.Task) { task.Wake(s.wakeups[t]) }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -35,7 +35,6 @@ type fixture struct {
 	ctx    context.Context
 	router *router.Router
 	failed chan error
-	level  atomic.Uint32 // replaces the cluster version, unless zero
 }
 
 type noRepair struct{}
@@ -43,18 +42,9 @@ type noRepair struct{}
 func (noRepair) HideWithheld(map[uint64][]byte) {}
 func (noRepair) Withheld(mvcc.Span) bool        { return false }
 
-func newFixture(t *testing.T, mode pdpb.Mode, clusterID uint64) *fixture {
-	f, dir := &fixture{t: t, failed: make(chan error, 8)}, t.TempDir()
+func newFixture(t *testing.T, mode pdpb.Mode, clusterID uint64, dir string) *fixture {
+	f := &fixture{t: t, failed: make(chan error, 8)}
 	oc := oracletest.Config(t, mode)
-	table := oc.Table()
-	oc.Table = func() *pdpb.Cluster {
-		if level := f.level.Load(); level != 0 {
-			raised := *table
-			raised.Level = pdpb.Level(level)
-			return &raised
-		}
-		return table
-	}
 	oc.OnDirectory = func() { f.DirectoryChanged() }
 	fail := func(err error) { f.failed <- err }
 	roomy := func(string) (diskspace.Usage, error) {
@@ -93,7 +83,7 @@ func newFixture(t *testing.T, mode pdpb.Mode, clusterID uint64) *fixture {
 }
 
 func start(t *testing.T, mode pdpb.Mode) *fixture {
-	f := newFixture(t, mode, oracletest.ClusterID)
+	f := newFixture(t, mode, oracletest.ClusterID, t.TempDir())
 	select {
 	case <-f.Ready():
 	case err := <-f.failed:
@@ -169,28 +159,23 @@ func TestGCKeepsPinnedRevisions(t *testing.T) {
 	}
 }
 
-func TestEngineFormatFollowsTheClusterVersion(t *testing.T) {
-	f := start(t, pdpb.MultiGroup)
-	e := f.cfg.Engine
-	f.level.Store(uint32(pdpb.LevelDirect))
-	f.DirectoryChanged()
-	rev := f.put("k")
-	f.check(task.Sleep(f.ctx, 10*f.cfg.CollectEvery))
-	if e.Upgraded() {
-		t.Fatal("the engine was upgraded at cluster version 3")
+// testdata/format2 is an engine in format 2, which release 0.8 wrote. It has one version, of the key "k".
+func TestOldEngineIsMigrated(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(filepath.Join(dir, datadir.StateDir), os.DirFS("testdata/format2")); err != nil {
+		t.Fatal(err)
 	}
-	f.level.Store(uint32(pdpb.LevelMetadata))
-	f.DirectoryChanged()
-	for e.Migrated() < 1 {
+	f := newFixture(t, pdpb.MultiGroup, oracletest.ClusterID, dir)
+	for f.cfg.Engine.Migrated() < 1 {
 		f.check(task.Sleep(f.ctx, time.Millisecond))
 	}
-	if !f.stored("k", rev) {
-		t.Error("the migration lost a key")
+	if v, _, err := f.cfg.Engine.Get([]byte("k"), mvcc.Latest); err != nil || string(v.Value) != "old" {
+		t.Errorf("after the migration, the key is %v: %v", &v, err)
 	}
 }
 
 func TestDirectoryOfAnotherClusterIsFatal(t *testing.T) {
-	f := newFixture(t, pdpb.MultiGroup, oracletest.ClusterID+1)
+	f := newFixture(t, pdpb.MultiGroup, oracletest.ClusterID+1, t.TempDir())
 	select {
 	case err := <-f.failed:
 		if want := "the placement group describes cluster 7, this node belongs to 8"; err.Error() != want || len(f.cfg.Host.All()) > 0 {

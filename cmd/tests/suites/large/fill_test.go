@@ -134,7 +134,7 @@ func (s *stage) restore() {
 	began := time.Now()
 	var restores []*tc.Command
 	for _, n := range s.founders() {
-		words := append(slices.Clone(n.Wrap), s.bin, "restore", s.backupDir(), "--current-format", "--keep-revision", replicasFlag, "--name="+n.Name,
+		words := append(slices.Clone(n.Wrap), s.bin, "restore", s.backupDir(), "--keep-revision", replicasFlag, "--name="+n.Name,
 			"--data-dir="+n.DataDir(), "--initial-cluster="+n.InitialCluster, "--initial-advertise-peer-urls="+n.PeerURL())
 		restores = append(restores, bounds.Run(s.t, words[0], words[1:]...))
 	}

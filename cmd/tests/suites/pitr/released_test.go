@@ -193,7 +193,11 @@ func TestReleasesOpenOrRefuseTheCurrentFormat(t *testing.T) {
 		t.Run(release.Commit[:7], func(t *testing.T) {
 			c := newCluster(t, tc.Value(release.Binary())(t), 1)
 			node := c.Nodes[0]
-			bounds.Run(t, tc.Braid(t), "restore", r.location, "--current-format", "--data-dir", node.DataDir()).Succeeds()
+			restore := []string{"restore", r.location, "--data-dir", node.DataDir()}
+			if i%2 == 1 {
+				restore = append(restore, "--current-format") // has no effect
+			}
+			bounds.Run(t, tc.Braid(t), restore...).Succeeds()
 			if i < firstWithCurrentFormat {
 				bounds.Run(t, node.Bin, node.Flags()...).Fails("says format 3")
 				node.Bin = tc.Braid(t)
