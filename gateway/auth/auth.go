@@ -56,15 +56,12 @@ var ErrOvertaken = errors.New("auth: settings have changed")
 type Config struct {
 	Settings Settings
 	Logger   *zap.Logger
-	// Member is this node's member id. Owner asks another member whose token it has given out, as of a fence at least;
-	// an empty name means nobody's. Nil: there are no other members.
-	Member uint64
-	Owner  func(ctx context.Context, member uint64, token string, fence pdpb.Fence) (user string, err error)
+	// Owner asks another member whose a token is, as of a fence at least. An empty name means that it does not know the
+	// token. Nil: there are no other members.
+	Owner func(ctx context.Context, member uint64, token string, fence pdpb.Fence) (user string, err error)
 	// Peers returns the other members that are reachable. Announce calls Learn on one of them. Both may be nil.
 	Peers    func() []uint64
 	Announce func(ctx context.Context, member uint64, token string, fence pdpb.Fence) error
-	// AnonymousTokens reports whether simple tokens may leave out their issuer. Optional.
-	AnonymousTokens func() bool
 	// Token is etcd's --auth-token, TokenTTL for how long a token lasts that is not used.
 	Token    string
 	TokenTTL time.Duration

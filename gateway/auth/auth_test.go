@@ -29,7 +29,15 @@ func nodes(t *testing.T, n int) ([]*auth.Store, []*authtest.Node) {
 		known[i] = &authtest.Node{Group: g, Revision: func() mvcc.Revision { return 7 }}
 		var err error
 		stores[i], err = auth.New(auth.Config{
-			Settings: known[i], Logger: zap.NewNop(), Member: uint64(i), Token: "simple", TokenTTL: time.Minute, BcryptCost: 4,
+			Settings: known[i], Logger: zap.NewNop(), Token: "simple", TokenTTL: time.Minute, BcryptCost: 4,
+			Peers: func() (others []uint64) {
+				for member := range stores {
+					if member != i {
+						others = append(others, uint64(member))
+					}
+				}
+				return others
+			},
 			Owner: func(ctx context.Context, member uint64, token string, fence pdpb.Fence) (string, error) {
 				return stores[member].Owner(ctx, token, fence)
 			},
@@ -188,22 +196,22 @@ func TestTurnedOffAndOn(t *testing.T) {
 // known whose it is.
 func TestClientGoneMeanwhile(t *testing.T) {
 	g := authtest.NewGroup()
-	store := func(member uint64, owner func(context.Context, uint64, string, pdpb.Fence) (string, error)) *auth.Store {
+	store := func(owner func(context.Context, uint64, string, pdpb.Fence) (string, error)) *auth.Store {
 		s, err := auth.New(auth.Config{Settings: &authtest.Node{Group: g, Revision: func() mvcc.Revision { return 7 }}, Logger: zap.NewNop(),
-			Member: member, Owner: owner, Token: "simple", TokenTTL: time.Minute, BcryptCost: 4})
+			Peers: func() []uint64 { return []uint64{0} }, Owner: owner, Token: "simple", TokenTTL: time.Minute, BcryptCost: 4})
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { s.Close() })
 		return s
 	}
-	first := store(0, nil)
+	first := store(nil)
 	enable(t, first)
 	for range 20 { // it takes chance: a select between two channels that are both ready
 		ctx, cancel := context.WithCancel(login(t, first, "u", "pw"))
 		var both, done sync.WaitGroup
 		both.Add(2)
-		s := store(1, func(ctx context.Context, _ uint64, token string, fence pdpb.Fence) (string, error) {
+		s := store(func(ctx context.Context, _ uint64, token string, fence pdpb.Fence) (string, error) {
 			user, err := first.Owner(ctx, token, fence)
 			both.Done()
 			both.Wait()

@@ -32,7 +32,7 @@ func (s *Store) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (to
 		if err != nil {
 			return "", 0, err
 		}
-		token, ok, err := s.assign(v, prefix, s.tokenNumber(), r.Name)
+		token, ok, err := s.assign(v, prefix, tokenNumber, r.Name)
 		if err != nil {
 			return "", 0, err
 		}

@@ -2,7 +2,6 @@ package auth
 
 import (
 	"context"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -19,13 +18,13 @@ import (
 // its own fence, so a late announcement cannot revive a token that a password change has ended.
 
 // parseSimple splits a simple token; ok is false for other kinds.
-func parseSimple(token string) (prefix string, issuer uint64, ok bool) {
-	prefix, number, _ := strings.Cut(token, ".")
-	if strings.Contains(number, ".") { // a JWT, for which ParseUint would allocate an error
+func parseSimple(token string) (prefix string, number uint64, ok bool) {
+	prefix, digits, _ := strings.Cut(token, ".")
+	if strings.Contains(digits, ".") { // a JWT, for which ParseUint would allocate an error
 		return "", 0, false
 	}
-	issuer, err := strconv.ParseUint(number, 10, 64)
-	return prefix, issuer, err == nil
+	number, err := strconv.ParseUint(digits, 10, 64)
+	return prefix, number, err == nil
 }
 
 func withToken(ctx context.Context, token string) context.Context {
@@ -64,20 +63,17 @@ func (s *Store) Learn(ctx context.Context, token string, fence pdpb.Fence) (stri
 	return info.Username, nil
 }
 
-// findUser asks the issuer whose a token is, and then the other members. The name is empty if none knows.
-func (s *Store) findUser(ctx context.Context, token string, issuer uint64, fence pdpb.Fence) (user string) {
+// findUser asks the other members whose a token is. The name is empty if none knows.
+func (s *Store) findUser(ctx context.Context, token string, fence pdpb.Fence) (user string) {
 	var first sync.Once
-	ask := func(ctx context.Context, member uint64) bool {
+	broadcast(ctx, s.peers(), 1, func(ctx context.Context, member uint64) bool {
 		name, err := s.cfg.Owner(ctx, member, token, fence)
 		if err != nil || name == "" {
 			return false
 		}
 		first.Do(func() { user = name })
 		return true
-	}
-	if issuer == s.cfg.Member || !ask(ctx, issuer) {
-		broadcast(ctx, slices.DeleteFunc(slices.Clone(s.peers()), func(m uint64) bool { return m == issuer }), 1, ask)
-	}
+	})
 	return user
 }
 

@@ -14,16 +14,9 @@ import (
 	"braid/pd/pdpb"
 )
 
-// A simple token looks like etcd's, LETTERS.NUMBER, with the member that gave it out as its number, or 0.
-
-// tokenNumber is 0 where all members can look such a token up. etcd takes the number for a log index and waits until it
-// has applied that, so a client that returns to etcd with a member id there would hang instead of logging in again.
-func (s *Store) tokenNumber() uint64 {
-	if s.cfg.AnonymousTokens != nil && s.cfg.AnonymousTokens() {
-		return 0
-	}
-	return s.cfg.Member
-}
+// tokenNumber ends every simple token, which looks like etcd's: LETTERS.NUMBER. etcd takes the number for a log index
+// and waits until it has applied that. With a large one, a client that returns to etcd would hang instead of logging in.
+const tokenNumber = 0
 
 // keepsTokens reports whether no change between an earlier view and v has ended a user's tokens.
 func (v *View) keepsTokens(earlier *View, user string) bool {
@@ -48,14 +41,14 @@ func tokensSince(v *View, kept map[string]pdpb.Fence) map[string]pdpb.Fence {
 
 // assign makes a token valid here; false if a change since v has ended its user's tokens. Other changes do not matter,
 // or a stream of them would starve logins.
-func (s *Store) assign(v *View, prefix string, member uint64, user string) (token string, ok bool, err error) {
+func (s *Store) assign(v *View, prefix string, number uint64, user string) (token string, ok bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.view.Load()
 	if now != v && !now.keepsTokens(v, user) {
 		return "", false, nil
 	}
-	ctx := context.WithValue(context.Background(), etcdauth.AuthenticateParamIndex{}, member)
+	ctx := context.WithValue(context.Background(), etcdauth.AuthenticateParamIndex{}, number)
 	ctx = context.WithValue(ctx, etcdauth.AuthenticateParamSimpleTokenPrefix{}, prefix)
 	resp, err := now.Authenticate(ctx, user, "") // whoever calls this has seen the password
 	if err != nil {
@@ -68,11 +61,11 @@ func (s *Store) assign(v *View, prefix string, member uint64, user string) (toke
 // adopt makes the token of a request valid here if another member knows it.
 func (s *Store) adopt(ctx context.Context, v *View) bool {
 	token := tokenOf(ctx)
-	_, member, simple := parseSimple(token)
+	_, _, simple := parseSimple(token)
 	if !simple || s.cfg.Owner == nil {
 		return false
 	}
-	user := s.findUser(ctx, token, member, v.fence)
+	user := s.findUser(ctx, token, v.fence)
 	if user == "" {
 		return false
 	}
@@ -82,7 +75,7 @@ func (s *Store) adopt(ctx context.Context, v *View) bool {
 
 // accept makes a token valid here, whose user another member has named as of v's fence at least.
 func (s *Store) accept(ctx context.Context, v *View, token, user string) (ok bool, err error) {
-	prefix, member, simple := parseSimple(token)
+	prefix, number, simple := parseSimple(token)
 	if !simple {
 		return false, etcdauth.ErrInvalidAuthToken
 	}
@@ -91,7 +84,7 @@ func (s *Store) accept(ctx context.Context, v *View, token, user string) (ok boo
 	if info, err := v.named(withToken(ctx, token)); err == nil && info != nil {
 		return true, nil // of another request with the same token
 	}
-	_, ok, err = s.assign(v, prefix, member, user)
+	_, ok, err = s.assign(v, prefix, number, user)
 	return ok, err
 }
 

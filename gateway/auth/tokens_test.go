@@ -36,7 +36,7 @@ func newBusyPeer(t *testing.T, change func(call int) func(etcdauth.AuthStore) er
 	p := &busyPeer{t: t, store: stores[0], root: login(t, stores[0], "root", "pw"), change: change}
 	var err error
 	p.local, err = auth.New(auth.Config{
-		Settings: &authtest.Node{Group: known[0].Group, Revision: known[0].Revision}, Logger: zap.NewNop(), Member: 1,
+		Settings: &authtest.Node{Group: known[0].Group, Revision: known[0].Revision}, Logger: zap.NewNop(),
 		Token: "simple", TokenTTL: time.Minute, BcryptCost: 4, Peers: func() []uint64 { return []uint64{0} },
 		Owner: func(ctx context.Context, _ uint64, token string, fence pdpb.Fence) (string, error) {
 			defer p.changeSettings()

@@ -37,14 +37,14 @@ const (
 
 var (
 	digestCall = peercall.Method[*integritypb.DigestRequest, *integritypb.DigestResponse]{
-		ID: rpcid.Digest, Level: pdpb.LevelMembership, Timeout: digestTimeout,
+		ID: rpcid.Digest, Timeout: digestTimeout,
 		Request: peercall.Proto[integritypb.DigestRequest](), Response: peercall.Proto[integritypb.DigestResponse](),
 	}
 	suspectCall = peercall.Method[*integritypb.SuspectRequest, peercall.None]{
-		ID: rpcid.Suspect, Level: pdpb.LevelMembership, Request: peercall.Proto[integritypb.SuspectRequest](), Response: peercall.Empty(),
+		ID: rpcid.Suspect, Request: peercall.Proto[integritypb.SuspectRequest](), Response: peercall.Empty(),
 	}
 	outcomeCall = peercall.Method[*integritypb.Outcome, peercall.None]{
-		ID: rpcid.Compared, Level: pdpb.LevelMembership, Timeout: waitMax, Request: peercall.Proto[integritypb.Outcome](), Response: peercall.Empty(),
+		ID: rpcid.Compared, Timeout: waitMax, Request: peercall.Proto[integritypb.Outcome](), Response: peercall.Empty(),
 	}
 )
 
@@ -167,10 +167,6 @@ func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor, keep raftid.S
 	x := comparison{region: *d, keep: keep}
 	if d.Joint() {
 		x.skipped = "its voters are changing"
-	} else if !digestCall.Supported(c.cfg.Peers) {
-		x.skipped = "cluster version 1 has no comparisons"
-	}
-	if x.skipped != "" {
 		c.skipped.Inc()
 		return x, nil
 	}

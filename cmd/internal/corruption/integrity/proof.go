@@ -37,7 +37,7 @@ func (c *Checker) Prove(ctx context.Context, d *pdpb.Descriptor) []raftid.StoreI
 	if c.cfg.Host.Served(d.ID) == nil {
 		log.Last = 0 // a replica without state cannot lead, so dropping data costs no election
 	}
-	if !digestCall.Supported(c.cfg.Peers) || c.ask(ctx, d, d.Voters(), true, LogBounds{Start: log.Start}) == nil {
+	if c.ask(ctx, d, d.Voters(), true, LogBounds{Start: log.Start}) == nil {
 		return nil // without making a stale replica read its data
 	}
 	return c.ask(ctx, d, d.Voters(), false, log)

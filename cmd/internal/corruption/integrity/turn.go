@@ -9,7 +9,6 @@ import (
 
 	"braid/cmd/internal/corruption/integrity/integritypb"
 	"braid/cmd/internal/server/peercall"
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 )
@@ -22,7 +21,7 @@ const (
 )
 
 var turnCall = peercall.Method[*integritypb.TurnRequest, *integritypb.TurnResponse]{
-	ID: rpcid.RepairTurn, Level: pdpb.LevelMembership, Timeout: waitMax,
+	ID: rpcid.RepairTurn, Timeout: waitMax,
 	Request: peercall.Proto[integritypb.TurnRequest](), Response: peercall.Proto[integritypb.TurnResponse](),
 }
 

@@ -31,7 +31,7 @@ import (
 
 // A flush that outlasts the timeout goes on, so the next step finds it done.
 var inspectCall = peercall.Method[pdpb.Recovery, pdpb.Inspection]{
-	ID: rpcid.InspectSurvivors, Level: pdpb.LevelRecovery, Timeout: 2 * time.Second, Limit: &peercall.Limit{Name: "recovery", Max: 4},
+	ID: rpcid.InspectSurvivors, Timeout: 2 * time.Second, Limit: &peercall.Limit{Name: "recovery", Max: 4},
 	Request:  peercall.Binary(pdpb.AppendRecovery, (*pdpb.Dec).Recovery),
 	Response: peercall.Binary(pdpb.AppendInspection, (*pdpb.Dec).Inspection),
 }

@@ -152,7 +152,7 @@ func Remove(pattern string) Command {
 		pattern = unquoted
 	}
 	return func(ctx context.Context, conn *grpc.ClientConn) (Listing, error) {
-		if _, err := List(ctx, conn); err != nil { // fails on an older node, before anything has changed
+		if _, err := List(ctx, conn); err != nil { // fails on etcd, before anything has changed
 			return Listing{}, err
 		}
 		resp, err := pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte(gateway.LimitsPrefix + pattern)})

@@ -229,8 +229,8 @@ func TestAnOvertakenUpdateIsIgnored(t *testing.T) {
 			t.Errorf("the removed limit is back after %v", late)
 		}
 	}
-	if e.update(&limitpb.Update{Term: 4, Limits: []*limitpb.Limit{fullQuota()}}); !e.Active() {
-		t.Error("a new leader that sends no sequence is ignored")
+	if e.update(&limitpb.Update{Term: 4, Sequence: 1, Limits: []*limitpb.Limit{fullQuota()}}); !e.Active() {
+		t.Error("a new leader with a lower sequence is ignored")
 	}
 }
 

@@ -31,12 +31,7 @@ const (
 
 // allowed reports whether a full prefix is still within its allowance, which is what small puts may add to its base.
 func (r *rule) allowed(name string) bool {
-	live, size := r.Usage.Full[name], r.Values.Size
-	base, known := r.Usage.Base[name]
-	if !known { // PD's leader runs 0.4
-		base = size
-	}
-	return live-base < allowanceOf(size)
+	return r.Usage.Full[name]-r.Usage.Base[name] < allowanceOf(r.Values.Size)
 }
 
 func allowanceOf(quota int64) int64 { return max(quota, allowanceMin) }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,7 +32,6 @@ import (
 	"braid/mvcc"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
-	"braid/raftstore/transport"
 )
 
 const (
@@ -46,11 +44,6 @@ const (
 
 var updateCall = peercall.Method[*limitpb.Update, *limitpb.Counters]{
 	ID: rpcid.LimitUpdate, Timeout: 2 * interval, Request: peercall.Proto[limitpb.Update](), Response: peercall.Proto[limitpb.Counters](),
-}
-
-// older reports whether a call failed because the member's release has no limits.
-func older(err error) bool {
-	return errors.Is(err, transport.ErrRefused) && strings.Contains(err.Error(), "nobody handles")
 }
 
 // Gate enforces the rates. gateway.Backlog is one.
@@ -140,11 +133,7 @@ func (s *Service) List(ctx context.Context, _ *limitpb.ListRequest) (*limitpb.Li
 	}
 	list.Tenants = underLimits(limitpb.MergeTenants(reports...), list.Limits)
 	for _, id := range slices.Sorted(maps.Keys(failures)) {
-		why := "did not respond, so it is unknown whether it enforces limits"
-		if older(failures[id]) {
-			why = "runs an older release: it enforces no limit, and no member learns of changes while it leads PD"
-		}
-		list.Warnings = append(list.Warnings, fmt.Sprintf("member %q %s", s.cfg.NameOf(id), why))
+		list.Warnings = append(list.Warnings, fmt.Sprintf("member %q did not respond, so it is unknown whether it enforces limits", s.cfg.NameOf(id)))
 	}
 	return list, nil
 }
@@ -243,7 +232,7 @@ func (l *loop) round(ctx context.Context, limits []*limitpb.Limit) bool {
 	to = slices.DeleteFunc(to, func(id raftid.StoreID) bool { return len(limits) == 0 && l.cleared[id] })
 	counters, failures := updateCall.CallAll(ctx, l.cfg.Peers, to, u)
 	for _, id := range to {
-		l.cleared[id] = len(limits) == 0 && (failures[id] == nil || older(failures[id]))
+		l.cleared[id] = len(limits) == 0 && failures[id] == nil
 	}
 	responders := slices.Sorted(maps.Keys(counters))
 	lost := !slices.Equal(responders, l.responders)

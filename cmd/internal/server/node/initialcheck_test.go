@@ -68,18 +68,17 @@ func TestInitialCheckContinuesAfterStart(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 3, splitAt("m"))
-	n, holder := c.nodes[0], c.nodes[1]
-	holdVersion(holder.cfg) // cluster version 1 has no comparisons
+	n, absent := c.nodes[0], c.nodes[2]
 	c.start(c.nodes...)
 	n.putApplied("z", "right")
 	n.diverge("z", "wrong")
+	c.stop(absent) // two hashes that differ decide nothing
 	checkAtStart(n.cfg)
 	c.restart(n)
 	if n.countLogs(initialCheckFinished) > 0 || n.countLogs(initialCheckIncomplete) == 0 {
-		t.Fatal("the member does not say that it has compared nothing")
+		t.Fatal("the member does not say that its check is incomplete")
 	}
-	holder.cfg.HoldClusterVersion = false
-	c.restart(holder)
+	c.start(absent)
 	c.eventually("the replica is rebuilt", func() bool { return n.repaired("z", "right") })
 }
 

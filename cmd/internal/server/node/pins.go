@@ -7,14 +7,13 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/server/peercall"
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/pin"
 )
 
 var oldestPinCall = peercall.Method[peercall.None, []byte]{
-	ID: rpcid.OldestPin, Level: pdpb.LevelMembership, Request: peercall.Empty(), Response: peercall.Bytes(),
+	ID: rpcid.OldestPin, Request: peercall.Empty(), Response: peercall.Bytes(),
 }
 
 // newPins returns the store's pins, which its peers can poll.

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"slices"
 	"time"
 
@@ -45,7 +44,7 @@ type tokenMethod = peercall.Method[tokenRequest, []byte]
 // The callers' request limits and the timeout bound them.
 var (
 	tokenOwnerCall  = tokenMethod{ID: rpcid.Token, Timeout: tokenTimeout, Request: tokenCodec, Response: peercall.Bytes()}
-	tokenIssuedCall = tokenMethod{ID: rpcid.TokenIssued, Level: pdpb.LevelMembership, Timeout: tokenTimeout, Request: tokenCodec, Response: peercall.Bytes()}
+	tokenIssuedCall = tokenMethod{ID: rpcid.TokenIssued, Timeout: tokenTimeout, Request: tokenCodec, Response: peercall.Bytes()}
 )
 
 var tokenListCodec = peercall.Binary(
@@ -69,7 +68,7 @@ var tokenListCodec = peercall.Binary(
 
 // tokenListCall responds with the users by token. Its request has no token.
 var tokenListCall = peercall.Method[tokenRequest, map[string]string]{
-	ID: rpcid.TokenList, Level: pdpb.LevelMembership, Timeout: tokenListTimeout, Request: tokenCodec, Response: tokenListCodec,
+	ID: rpcid.TokenList, Timeout: tokenListTimeout, Request: tokenCodec, Response: tokenListCodec,
 }
 
 // tokenPeers shares auth tokens between members.
@@ -111,10 +110,8 @@ func (t tokenPeers) owner(ctx context.Context, member uint64, token string, fenc
 }
 
 func (t tokenPeers) announce(ctx context.Context, member uint64, token string, fence pdpb.Fence) error {
-	if _, err := t.call(ctx, &tokenIssuedCall, member, tokenRequest{fence, token}); !errors.Is(err, peercall.ErrUnsupported) {
-		return err
-	}
-	return nil
+	_, err := t.call(ctx, &tokenIssuedCall, member, tokenRequest{fence, token})
+	return err
 }
 
 func (t tokenPeers) live() (ids []uint64) {
@@ -133,8 +130,8 @@ func (n *Node) openUsers() (err error) {
 	tokens := tokenPeers{n.peers, n.oracle.Directory}
 	n.holds = fencehold.New(n.peers)
 	n.users, err = auth.New(auth.Config{
-		Settings: settings, Logger: n.log, Member: uint64(n.self), Owner: tokens.owner, Token: cfg.AuthToken,
-		Peers: tokens.live, Announce: tokens.announce, AnonymousTokens: func() bool { return n.table().Level >= pdpb.LevelImport },
+		Settings: settings, Logger: n.log, Owner: tokens.owner, Token: cfg.AuthToken,
+		Peers: tokens.live, Announce: tokens.announce,
 		TokenTTL: time.Duration(cfg.AuthTokenTTL) * time.Second, BcryptCost: int(cfg.BcryptCost), ClientCert: cfg.ClientTLS.ClientCertAuth,
 		ConfirmTimeout: n.requestTimeout(), Holds: n.holds,
 	})

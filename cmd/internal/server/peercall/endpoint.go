@@ -1,6 +1,6 @@
 // Package peercall makes typed calls between the stores of a cluster.
 //
-// A Method declares its number, encoding, minimum cluster version and limits once, for both ends. Requests to regions,
+// A Method declares its number, encoding and limits once, for both ends. Requests to regions,
 // PD, watches and leases are hot paths and use the transport directly.
 package peercall
 

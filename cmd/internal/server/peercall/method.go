@@ -2,35 +2,23 @@ package peercall
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
 
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 )
-
-// ErrUnsupported reports a call that was not sent, because a member of an older release may not know the method.
-var ErrUnsupported = errors.New("the cluster version is too low for this request")
 
 // Method is a call between stores.
 type Method[Req, Resp any] struct {
 	ID       transport.Method // from package rpcid
 	Request  Codec[Req]
 	Response Codec[Resp]
-	// Level is the lowest cluster version at which the method is sent to peers. Zero means any.
-	Level pdpb.Level
 	// Timeout bounds each call, unless it is zero.
 	Timeout time.Duration
 	// Limit is optional and applies to Handle. Local calls count too, because a handler can outlast its call.
 	Limit *Limit
-}
-
-// Supported reports whether the method may be sent to peers.
-func (m *Method[Req, Resp]) Supported(e *Endpoint) bool {
-	return m.Level == 0 || e.Table().Level >= m.Level
 }
 
 // Handle serves each request on a goroutine. Its context ends with the call or when the store stops.
@@ -80,9 +68,6 @@ func (m *Method[Req, Resp]) handle(e *Endpoint, serve func(context.Context, raft
 
 // Call sends a request to a store, which may be the local one, and waits for the response.
 func (m *Method[Req, Resp]) Call(ctx context.Context, e *Endpoint, to raftid.StoreID, req Req) (resp Resp, err error) {
-	if to != e.Self && !m.Supported(e) {
-		return resp, ErrUnsupported
-	}
 	if m.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, m.Timeout)
@@ -107,16 +92,12 @@ func (m *Method[Req, Resp]) CallAll(ctx context.Context, e *Endpoint, to []rafti
 	return m.CallEach(ctx, e, requests)
 }
 
-// CallEach calls stores concurrently and waits for all. Each store has a response or a failure, except that peers have
-// neither while the method is not supported.
+// CallEach calls stores concurrently and waits for all. Each store has a response or a failure.
 func (m *Method[Req, Resp]) CallEach(ctx context.Context, e *Endpoint, requests map[raftid.StoreID]Req) (responses map[raftid.StoreID]Resp, failures map[raftid.StoreID]error) {
 	responses, failures = map[raftid.StoreID]Resp{}, map[raftid.StoreID]error{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for to, req := range requests {
-		if to != e.Self && !m.Supported(e) {
-			continue
-		}
 		wg.Go(func() {
 			resp, err := m.Call(ctx, e, to, req)
 			mu.Lock()

@@ -25,7 +25,7 @@ func newMethod() *peercall.Method[*number, *number] {
 
 func TestCallAll(t *testing.T) {
 	c, m := peercalltest.New(t, 4), newMethod()
-	m.Level, c.Down[4] = pdpb.LevelMembership, true
+	c.Down[4] = true
 	for id, e := range c.Endpoints {
 		m.Handle(e, func(_ context.Context, n *number) (*number, error) {
 			if id == 3 {
@@ -41,14 +41,6 @@ func TestCallAll(t *testing.T) {
 	}
 	if got := e.LivePeers(); !slices.Equal(got, []raftid.StoreID{2, 3}) {
 		t.Errorf("live peers %v", got)
-	}
-
-	c.Table.Level = pdpb.LevelStatic
-	if got, failed = m.CallAll(t.Context(), e, e.Members(), &number{}); len(got) != 1 || got[1] == nil || len(failed) > 0 {
-		t.Errorf("at version 1: responses %v, failures %v", got, failed)
-	}
-	if _, err := m.Call(t.Context(), e, 2, &number{}); !errors.Is(err, peercall.ErrUnsupported) {
-		t.Errorf("at version 1: %v", err)
 	}
 }
 

@@ -99,9 +99,6 @@ func (f *follower) fail(ctx context.Context, cause error) error {
 // run follows until ctx ends. A forced promotion ends ctx, but not service.
 func (f *follower) run(ctx, service context.Context) (err error) {
 	s := f.s
-	if level := s.cfg.Peers.Table().Level; level < pdpb.LevelImport {
-		return fmt.Errorf("a standby needs cluster version %d, and has %d: start all members, without --hold-cluster-version", pdpb.LevelImport, level)
-	}
 	if f.writer, err = newWriter(ctx, &s.cfg, s.store, (*standbypb.State).Follows); err != nil {
 		return err
 	}

@@ -12,12 +12,11 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/peercall"
 	"braid/cmd/internal/server/standby/standbypb"
-	"braid/pd/pdpb"
 	"braid/raftstore/rpcid"
 )
 
 var statusCall = peercall.Method[peercall.None, *standbypb.StatusResponse]{
-	ID: rpcid.StandbyStatus, Level: pdpb.LevelImport, Timeout: time.Second,
+	ID: rpcid.StandbyStatus, Timeout: time.Second,
 	Request: peercall.Empty(), Response: peercall.Proto[standbypb.StatusResponse](),
 }
 

@@ -8,7 +8,6 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/server/peercall"
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 )
@@ -17,9 +16,8 @@ import (
 const peerDisksEvery = 400 * time.Millisecond
 
 // diskStatusCall carries a claim on disk space, or nil to ask for the status. The result of a claim is in AvailableBytes.
-// Release 0.2 ignores the claim and reports its free space, which is a usable result.
 var diskStatusCall = peercall.Method[*spaceclaim.Request, *adminpb.StoreDisk]{
-	ID: rpcid.DiskStatus, Level: pdpb.LevelMembership, Response: peercall.Proto[adminpb.StoreDisk](),
+	ID: rpcid.DiskStatus, Response: peercall.Proto[adminpb.StoreDisk](),
 	Request: peercall.Codec[*spaceclaim.Request]{
 		Encode: func(claim *spaceclaim.Request) ([]byte, error) {
 			if claim == nil {
@@ -63,7 +61,7 @@ func (d *Disk) slow() bool { return d.cfg.Stalls.Slow(time.Since(d.origin)) }
 // watchPeers asks about the peers' disks while the local one is slow.
 func (d *Disk) watchPeers(ctx context.Context) {
 	for task.Sleep(ctx, peerDisksEvery) == nil {
-		if d.slow() && diskStatusCall.Supported(d.cfg.Peers) {
+		if d.slow() {
 			d.cfg.Stalls.SetPeers(d.countHealthyVoters(ctx))
 		}
 	}

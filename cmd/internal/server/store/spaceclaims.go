@@ -42,7 +42,7 @@ func (d *Disk) Claims(alarms spaceclaim.Alarms) *spaceclaim.Client {
 			return int64(disk.GetAvailableBytes()), err
 		},
 		Alive: func(id raftid.StoreID) bool {
-			return id == d.cfg.Peers.Self || diskStatusCall.Supported(d.cfg.Peers) && d.cfg.Peers.Alive(id)
+			return id == d.cfg.Peers.Self || d.cfg.Peers.Alive(id)
 		},
 		Full:   func() bool { return d.belowHeadroom() || d.cfg.Network.PeerDiskFull() },
 		Go:     d.cfg.Peers.Tasks.Go,

@@ -26,7 +26,6 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
-	"braid/raftstore/transport"
 )
 
 // TopMax bounds the children that a report lists.
@@ -266,8 +265,6 @@ func (c *scan) fetch(ctx context.Context, peers []pdpb.Peer, req *usagepb.PageRe
 	if c.busy[to]--; err == nil {
 		return p, nil
 	}
-	if c.avoid[to] = time.Now().Add(2 * c.cfg.Patience); errors.Is(err, transport.ErrRefused) {
-		err = fmt.Errorf("it may run a release before 0.4, which cannot measure usage: %w", err)
-	}
+	c.avoid[to] = time.Now().Add(2 * c.cfg.Patience)
 	return nil, fmt.Errorf("member %s: %w", c.cfg.NameOf(to), err)
 }

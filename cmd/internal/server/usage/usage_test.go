@@ -40,7 +40,7 @@ type world struct {
 	*peercalltest.Cluster
 	services map[raftid.StoreID]*Service
 	versions []version // in the engine's order
-	old      map[raftid.StoreID]bool
+	refusing map[raftid.StoreID]bool
 	lagging  map[raftid.StoreID]bool
 	onRead   func() // during each page
 
@@ -53,7 +53,7 @@ type world struct {
 func newWorld(t *testing.T, versions []version, starts ...string) *world {
 	w := &world{
 		Cluster: peercalltest.New(t, stores), services: map[raftid.StoreID]*Service{}, versions: versions,
-		old: map[raftid.StoreID]bool{}, lagging: map[raftid.StoreID]bool{}, pages: map[raftid.StoreID]int{}, onRead: func() {},
+		refusing: map[raftid.StoreID]bool{}, lagging: map[raftid.StoreID]bool{}, pages: map[raftid.StoreID]int{}, onRead: func() {},
 	}
 	w.place(0, starts)
 	for id, e := range w.Endpoints {
@@ -153,7 +153,7 @@ type network struct {
 }
 
 func (n network) Call(ctx context.Context, to raftid.StoreID, m transport.Method, payload []byte) ([]byte, error) {
-	if n.w.old[to] {
+	if n.w.refusing[to] {
 		return nil, &transport.CallError{Err: transport.ErrRefused}
 	}
 	return n.Network.Call(ctx, to, m, payload)
@@ -288,9 +288,9 @@ func TestFailingReplicas(t *testing.T) {
 		set     func(*world) map[raftid.StoreID]bool
 		missing string
 	}{
-		"down":    {func(w *world) map[raftid.StoreID]bool { return w.Down }, "no replica is up"},
-		"older":   {func(w *world) map[raftid.StoreID]bool { return w.old }, "release before 0.4"},
-		"lagging": {func(w *world) map[raftid.StoreID]bool { return w.lagging }, "deadline exceeded"},
+		"down":     {func(w *world) map[raftid.StoreID]bool { return w.Down }, "no replica is up"},
+		"refusing": {func(w *world) map[raftid.StoreID]bool { return w.refusing }, transport.ErrRefused.Error()},
+		"lagging":  {func(w *world) map[raftid.StoreID]bool { return w.lagging }, "deadline exceeded"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -366,7 +366,7 @@ func TestRegionsAreSpreadOverReplicas(t *testing.T) {
 func TestRates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, []version{{"/t/big/k", 1, 900, true}, {"/t/small/k", 1, 40, true}})
-		w.old[4] = true
+		w.refusing[4] = true
 		w.services[1].Observe([]byte("/t/big/before"), true, 0)
 		go func() {
 			time.Sleep(observation / 2)

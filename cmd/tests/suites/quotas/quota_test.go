@@ -3,7 +3,6 @@ package quotas
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,7 +15,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
@@ -318,20 +316,13 @@ func TestCommands(t *testing.T) {
 	tc.Value(user.Delete(bounds.Context(t), "", clientv3.WithPrefix()))(t)
 }
 
-func TestOlderNode(t *testing.T) {
+func TestListNamesSilentMember(t *testing.T) {
 	tc.SkipIfShort(t)
-	c, old := newCluster(t, 3), os.Getenv("BRAID_OLD")
-	if releases := tc.Value(etcdbin.Releases())(t); old == "" {
-		old = tc.Value(releases[2].Binary())(t) // 0.3, the last without limits
-	}
-	c.Nodes[2].Bin = old
+	c := newCluster(t, 3)
 	c.start().run("pd", "transfer", "n1")
-	if out := c.run("limit", "set", "/t/a/", "--size", "256KiB"); !strings.Contains(out, `warning: member "n3" runs an older release`) || strings.Count(out, "warning") != 1 {
+	if out := c.run("limit", "set", "/t/a/", "--size", "256KiB"); strings.Contains(out, "warning") {
 		t.Errorf("got %s", out)
 	}
-	clients := c.clients()
-	c.flood(clients[:2], "/t/a/", func() {})
-	tc.Must(t, c.create(clients[2], "/t/a/"))
 	tc.Must(t, c.Nodes[2].Kill())
 	if out := c.run("limit", "list"); !strings.Contains(out, `warning: member "n3" did not respond`) {
 		t.Errorf("got %s", out)

@@ -9,12 +9,12 @@ import (
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 )
 
-// The doctor may reach two generations that cannot reach each other. Older releases name no generation.
+// The doctor may reach two generations that cannot reach each other.
 func TestEndpointsOfTwoGenerations(t *testing.T) {
 	survey := func(node, generation string) *doctorpb.Survey {
 		return &doctorpb.Survey{Generation: generation, Members: []*doctorpb.Member{{Name: node, Report: &doctorpb.NodeReport{}}}}
 	}
-	for other, want := range map[string]bool{"first": false, "": false, "second": true} {
+	for other, want := range map[string]bool{"first": false, "second": true} {
 		merged, err := Merge([]*doctorpb.Survey{survey("n1", "first"), survey("n2", other)})
 		if err == nil {
 			merged, err = Merge([]*doctorpb.Survey{merged}) // as after asking the missing members

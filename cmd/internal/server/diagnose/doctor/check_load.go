@@ -195,7 +195,7 @@ func (c *Cluster) overload() []Finding {
 		f.Evidence = append(f.Evidence, "the scheduler is spreading the load now")
 	}
 	if n := len(slices.DeleteFunc(slices.Clone(c.members), func(m *doctorpb.Member) bool { return m.Report.GetOverload() != nil })); n > 0 {
-		f.Evidence = append(f.Evidence, "the waits on "+Count(n, "node")+" are unknown: no report, or an older release")
+		f.Evidence = append(f.Evidence, "the waits on "+Count(n, "node")+" are unknown: no report")
 	}
 	for _, m := range busy {
 		o := m.Report.Overload
@@ -219,7 +219,7 @@ func (c *Cluster) moreNodes() Step {
 	case slices.ContainsFunc(voters, func(m *doctorpb.Member) bool { return !c.up[m.Id] }):
 		return Step{"Bring back the nodes that are down or stalled before adding any.", "braid store list"}
 	case s.GetRegionReplicas() == 0:
-		return Step{"It is unknown whether more nodes would help: the scheduler did not report, or the cluster version is 1.", status}
+		return Step{"It is unknown whether more nodes would help: the scheduler did not report.", status}
 	case len(voters) <= int(s.RegionReplicas):
 		return Step{fmt.Sprintf("Each region has up to %d replicas, so more nodes help only beyond that: add at least %s, and watch the load spread.",
 			s.RegionReplicas, Count(int(s.RegionReplicas)+1-len(voters), "node")), status}

@@ -58,7 +58,7 @@ func TestOverloaded(t *testing.T) {
 		{"one refusal", "", "overloaded", func(s fixture) {
 			s.node(2).Overload, s.node(4).Overload = nil, &pb.Overload{Waiting: 3, Refused: 1}
 		}},
-		{"older release", "the waits on 1 node are unknown", "n5 has", func(s fixture) { s.node(5).Overload = nil }},
+		{"waits not reported", "the waits on 1 node are unknown", "n5 has", func(s fixture) { s.node(5).Overload = nil }},
 		{"no slash", "by writes to keys without a slash", `""`, prefix("")},
 		{"leases", "by writes to leases", "(leases)", prefix("(leases)")},
 		{"control characters", `prefix "\x1b[2J\n\xff\u202e\"/"`, "\x1b", prefix("\x1b[2J\n\xff\u202e\"/")},

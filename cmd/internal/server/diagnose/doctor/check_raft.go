@@ -45,7 +45,7 @@ func (c *Cluster) membership() (findings []Finding) {
 			}
 		case m.Error != "":
 			f.Code, f.Summary = "no-report", f.Node+" could not be examined"
-			f.Evidence = []string{"its peers hear from it; it may be overloaded or run an older release"}
+			f.Evidence = []string{"its peers hear from it; it may be overloaded"}
 		case m.Report != nil && !m.Report.Serving:
 			f.Code, f.Summary = "node-starting", f.Node+" does not serve clients yet"
 			f.Evidence = []string{"it is waiting for a quorum, or for its replicas to catch up"}

@@ -63,7 +63,7 @@ var sections = []section{
 		action:  "Read its log and start it. If it is gone for good, [replace it](lost-disk.md). Resolve `two-generations` first if that is reported too.",
 	}, {
 		code:    "no-report",
-		meaning: "A member runs, but its report is missing or incomplete, so the doctor may miss its problems. It may be overloaded or run an older release.",
+		meaning: "A member runs, but its report is missing or incomplete, so the doctor may miss its problems. It may be overloaded.",
 		action:  "Read the error in the finding, and the member's log.",
 	}, {
 		code:    "node-starting",
@@ -85,7 +85,7 @@ var sections = []section{
 	}, {
 		code: "unfit-member",
 		meaning: "A fault has made a member a last choice for leadership: it is much slower to reach than the others, could not commit its entries, or keeps crashing. " +
-			"It votes and serves, but leads only if no other member can. Members of releases before 0.7 do not report this.",
+			"It votes and serves, but leads only if no other member can.",
 		threshold: "`braid_probation_remaining_seconds` is above zero. The member applies the [rules for a last choice](standings.md#last-choice).",
 		action:    "Check its distance and link, or read its log for the reason of the crashes. If it is far away on purpose, restart it with `--last-choice`.",
 	}, {

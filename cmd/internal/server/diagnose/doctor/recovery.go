@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
-	"braid/pd/pdpb"
 )
 
 // recoverySteps says how to get back the quorum of some groups.
@@ -49,8 +48,6 @@ func (c *Cluster) onlineRecoveryObstacle() string {
 		return "multi-group mode"
 	case !c.HasQuorum(c.Pd):
 		return "a quorum of the placement group"
-	case pdpb.Level(c.ClusterVersion) < pdpb.LevelRecovery:
-		return fmt.Sprintf("cluster version %d", pdpb.LevelRecovery)
 	}
 	return ""
 }

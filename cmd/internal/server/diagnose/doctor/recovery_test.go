@@ -9,12 +9,10 @@ import (
 
 	"braid/cmd/internal/server/admin/adminpb"
 	pb "braid/cmd/internal/server/diagnose/doctor/doctorpb"
-	"braid/pd/pdpb"
 )
 
 func recoverable() fixture {
 	s := healthy()
-	s.ClusterVersion = uint32(pdpb.LevelRecovery)
 	for _, m := range s.Members {
 		m.ClientUrls = []string{fmt.Sprintf("https://[fd00::%d]:2379", m.Id)}
 	}
@@ -41,7 +39,6 @@ func TestRecoveryAdvice(t *testing.T) {
 		},
 		"First stop n4":                         func(s fixture) { s.node(4).Disk = &pb.Disk{Stalled: true}; s.kill(5) },
 		"needs a quorum of the placement group": func(s fixture) { s.kill(1, 2) },
-		"needs cluster version 5":               func(s fixture) { s.ClusterVersion = 0; s.kill(4, 5) },
 		"needs multi-group mode":                func(s fixture) { s.SingleGroup, s.Pd, s.Regions = true, nil, s.Regions[:1]; s.kill(1, 2) },
 	} {
 		s := recoverable()

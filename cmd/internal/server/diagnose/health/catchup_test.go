@@ -31,7 +31,7 @@ func (*laggard) HandleCall(transport.Method, func(context.Context, raftid.StoreI
 }
 
 func (l *laggard) monitor() *Monitor {
-	table, d := &pdpb.Cluster{Level: pdpb.LevelStatic}, pdpb.Descriptor{ID: 7}
+	table, d := &pdpb.Cluster{Level: pdpb.LevelMax}, pdpb.Descriptor{ID: 7}
 	for s := range raftid.StoreID(3) {
 		table.Members = append(table.Members, pdpb.Member{Store: pdpb.Store{ID: s + 1}})
 		d.Peers = append(d.Peers, pdpb.Peer{Store: s + 1})

@@ -130,7 +130,7 @@ func (n Node) HasCopies(cut pdpb.Cut) bool {
 	})
 }
 
-// LeaderIndex implements Local. Peers of a release before 0.8 claim no index, but the cuts are a lower bound.
+// LeaderIndex implements Local. The cuts are a lower bound while no peer has claimed an index.
 func (n Node) LeaderIndex() uint64 {
 	return max(n.Network.HighestIndex(), uint64(n.Oracle.Mark().Cut), uint64(n.Host.NewestCut()))
 }

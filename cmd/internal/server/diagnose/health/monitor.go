@@ -26,7 +26,7 @@ const (
 )
 
 var noticeCall = peercall.Method[*healthpb.Notice, peercall.None]{
-	ID: rpcid.HealthNotice, Level: pdpb.LevelMembership, Request: peercall.Proto[healthpb.Notice](), Response: peercall.Empty(),
+	ID: rpcid.HealthNotice, Request: peercall.Proto[healthpb.Notice](), Response: peercall.Empty(),
 }
 
 // Config connects a Monitor to its store.

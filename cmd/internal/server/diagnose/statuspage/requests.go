@@ -11,7 +11,7 @@ import (
 
 // requests are the cluster's key-value requests over time. Each series has a value for each period, newest first.
 type requests struct {
-	Nodes  int       `json:"nodes"` // that contributed; older releases do not
+	Nodes  int       `json:"nodes"` // that contributed
 	Reads  latencies `json:"reads"`
 	Writes latencies `json:"writes"`
 	// Per second.
@@ -31,11 +31,10 @@ func (l *latencies) add(h *latency.Histogram) {
 }
 
 func sumRequests(histories []*doctorpb.History) (sum requests) {
+	sum.Nodes = len(histories)
 	periods := 0
 	for _, h := range histories {
-		if h.Requests != nil {
-			sum.Nodes, periods = sum.Nodes+1, max(periods, len(h.Requests.Periods))
-		}
+		periods = max(periods, len(h.Requests.GetPeriods()))
 	}
 	for age := range periods {
 		var reads, writes latency.Histogram

@@ -78,14 +78,13 @@ func TestRoutes(t *testing.T) {
 	}
 }
 
-func TestRequestsOfMixedReleases(t *testing.T) {
+func TestRequestsAreSummedByAge(t *testing.T) {
 	node := func(periods ...*doctorpb.Requests) *doctorpb.History {
 		return &doctorpb.History{Requests: &doctorpb.RequestHistory{Periods: periods}}
 	}
 	sum := sumRequests([]*doctorpb.History{
 		node(&doctorpb.Requests{Reads: []uint32{50}, Failed: 4}, &doctorpb.Requests{Writes: []uint32{2}, Rejected: 10}),
 		node(&doctorpb.Requests{Reads: []uint32{0, 0, 50}, Failed: 1}), // restarted
-		{}, // an older release
 	})
 	if got, want := fmt.Sprint(sum), "{2 {[32 0] [64 0]} {[0 16] [0 32]} [1 0] [0 2]}"; got != want {
 		t.Errorf("got %s, want %s", got, want)

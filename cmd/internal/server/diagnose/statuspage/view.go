@@ -151,7 +151,7 @@ func (s *snapshot) view(q query) (*view, *doctorpb.HistoryRequest) {
 func parts(n, size int) int { return max(1, (n+size-1)/size) }
 
 func (s *snapshot) region(g *doctorpb.Group) region {
-	if !s.HasQuorum(g) { // a leader may not have noticed yet, and older releases count retries as load
+	if !s.HasQuorum(g) { // a leader may not have noticed yet
 		return region{Group: g}
 	}
 	store, leader := s.Leader(g)

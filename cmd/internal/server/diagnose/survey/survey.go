@@ -60,11 +60,11 @@ var (
 	diagnosticLimit = &peercall.Limit{Name: "diagnostic", Max: 64}
 
 	nodeReportCall = peercall.Method[*doctorpb.ExamineRequest, *doctorpb.NodeReport]{
-		ID: rpcid.NodeReport, Level: pdpb.LevelMembership, Timeout: Observation + responseTimeout, Limit: diagnosticLimit,
+		ID: rpcid.NodeReport, Timeout: Observation + responseTimeout, Limit: diagnosticLimit,
 		Request: peercall.Proto[doctorpb.ExamineRequest](), Response: peercall.Proto[doctorpb.NodeReport](),
 	}
 	loadHistoryCall = peercall.Method[*doctorpb.HistoryRequest, *doctorpb.History]{
-		ID: rpcid.LoadHistory, Level: pdpb.LevelMembership, Timeout: responseTimeout, Limit: diagnosticLimit,
+		ID: rpcid.LoadHistory, Timeout: responseTimeout, Limit: diagnosticLimit,
 		Request: peercall.Proto[doctorpb.HistoryRequest](), Response: peercall.Proto[doctorpb.History](),
 	}
 )

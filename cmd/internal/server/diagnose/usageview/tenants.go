@@ -3,7 +3,6 @@ package usageview
 import (
 	"strconv"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/server/diagnose/doctor"
@@ -12,7 +11,7 @@ import (
 
 // AddTenants gives each row that has a quota or a rate its use of them. It takes the result of Limits.List.
 func (v *View) AddTenants(list *limitpb.ListResponse, err error) {
-	if err != nil && status.Code(err) != codes.Unimplemented { // releases before 0.4 have no limits
+	if err != nil {
 		v.Warnings = append(v.Warnings, "the limits are not shown: "+doctor.Printable(status.Convert(err).Message()))
 	}
 	byPrefix := map[string]*limitpb.Tenant{}

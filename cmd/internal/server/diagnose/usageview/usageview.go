@@ -75,7 +75,7 @@ func New(r *usagepb.Report) *View {
 		v.Warnings = append(v.Warnings, "a * is not a wildcard here: give the prefix before it")
 	}
 	if len(r.Unobserved) > 0 {
-		v.Warnings = append(v.Warnings, "the rates leave out members that are down, busy or older than 0.4: "+doctor.Printable(strings.Join(r.Unobserved, ", ")))
+		v.Warnings = append(v.Warnings, "the rates leave out members that are down or busy: "+doctor.Printable(strings.Join(r.Unobserved, ", ")))
 	}
 	return v
 }

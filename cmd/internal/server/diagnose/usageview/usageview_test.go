@@ -46,7 +46,7 @@ func TestTable(t *testing.T) {
      7     70 B      0 B        0         0  0.0ms  7 more
      9  2.1 KiB      9 B        0         0  0.0ms  total
 warning: the sizes leave out ["m\n", end): no\treplica
-warning: the rates leave out members that are down, busy or older than 0.4: n2, n\r3
+warning: the rates leave out members that are down or busy: n2, n\r3
 `
 	if err != nil || out.String() != want[1:] {
 		t.Errorf("%v:\n%s", err, &out)

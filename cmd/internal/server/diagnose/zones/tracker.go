@@ -27,7 +27,7 @@ const (
 )
 
 var zoneCall = peercall.Method[peercall.None, []byte]{
-	ID: rpcid.Zone, Level: pdpb.LevelRecovery, Timeout: pollInterval, Request: peercall.Empty(), Response: peercall.Bytes(),
+	ID: rpcid.Zone, Timeout: pollInterval, Request: peercall.Empty(), Response: peercall.Bytes(),
 }
 
 var descVulnerable = prometheus.NewDesc("braid_zone_vulnerable_groups",

@@ -110,9 +110,6 @@ func TestTracker(t *testing.T) {
 			t.Errorf("%s: got %q (%v), want %q", when, got, err, want)
 		}
 	}
-	c.Table.Level = pdpb.LevelRecovery - 1
-	expect("while peers may be older", "")
-	c.Table.Level = pdpb.LevelRecovery
 	expect("at first", "a rebalance 1;")
 	c.Down[5] = true
 	if expect("with a member down", "a start-members 1;"); tracker.Zone(5) != "c" {

@@ -480,7 +480,7 @@ type Update struct {
 	Demand        map[string]float64     `protobuf:"bytes,3,rep,name=demand,proto3" json:"demand,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"` // by prefix, the sum of the members' last Counters
 	Members       int64                  `protobuf:"varint,4,opt,name=members,proto3" json:"members,omitempty"`                                                                          // that share each rate
 	Term          uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`                                                                                // of the leader
-	Sequence      uint64                 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`                                                                        // orders the updates of a term; zero from 0.4
+	Sequence      uint64                 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`                                                                        // orders the updates of a term
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -53,7 +53,7 @@ var (
 		Request: peercall.Proto[adminpb.HoldRegionRequest](), Response: peercall.Proto[adminpb.HoldRegionResponse](),
 	}
 	replicaRoomCall = peercall.Method[*adminpb.ReplicaRoomRequest, *adminpb.ReplicaRoomResponse]{
-		ID: rpcid.ReplicaRoom, Level: pdpb.LevelRecovery, Limit: schedulerLimit,
+		ID: rpcid.ReplicaRoom, Limit: schedulerLimit,
 		Request: peercall.Proto[adminpb.ReplicaRoomRequest](), Response: peercall.Proto[adminpb.ReplicaRoomResponse](),
 	}
 )

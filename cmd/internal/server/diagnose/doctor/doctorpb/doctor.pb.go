@@ -127,14 +127,14 @@ type Survey struct {
 	Members          []*Member              `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
 	Pd               *Group                 `protobuf:"bytes,5,opt,name=pd,proto3" json:"pd,omitempty"`           // absent in single-group mode
 	Regions          []*Group               `protobuf:"bytes,6,rep,name=regions,proto3" json:"regions,omitempty"` // in key order
-	// Zero if unknown, as from an older release.
+	// Zero if unknown.
 	ClusterVersion uint32 `protobuf:"varint,7,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
 	PdVoters       uint32 `protobuf:"varint,8,opt,name=pd_voters,json=pdVoters,proto3" json:"pd_voters,omitempty"` // that the group should have
 	RegionVoters   uint32 `protobuf:"varint,9,opt,name=region_voters,json=regionVoters,proto3" json:"region_voters,omitempty"`
 	// Only while space is short: all keys at depths 1 and 2, or why they could not be measured.
 	Usage         []*usagepb.Report `protobuf:"bytes,10,rep,name=usage,proto3" json:"usage,omitempty"`
 	UsageError    string            `protobuf:"bytes,11,opt,name=usage_error,json=usageError,proto3" json:"usage_error,omitempty"`
-	Generation    string            `protobuf:"bytes,12,opt,name=generation,proto3" json:"generation,omitempty"` // empty before release 0.6
+	Generation    string            `protobuf:"bytes,12,opt,name=generation,proto3" json:"generation,omitempty"`
 	Rivals        []*Rival          `protobuf:"bytes,13,rep,name=rivals,proto3" json:"rivals,omitempty"`         // found by merging surveys
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -525,18 +525,18 @@ type NodeReport struct {
 	Cpus                 float64                          `protobuf:"fixed64,21,opt,name=cpus,proto3" json:"cpus,omitempty"`                                                                                                      // cores that the process may use
 	Standby              *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                                                                                                  // absent if the cluster never was a standby
 	DownSince            map[uint64]int64                 `protobuf:"bytes,23,rep,name=down_since,json=downSince,proto3" json:"down_since,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member: when the node lost it, in Unix milliseconds
-	Overload             *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`                                                                                                // absent from older releases
+	Overload             *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`
 	Tenants              []*limitpb.Tenant                `protobuf:"bytes,32,rep,name=tenants,proto3" json:"tenants,omitempty"`                                                                                                  // the node's own traffic, and sizes from PD's leader; the first 100
 	IgnoredLimits        []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"`                                                                 // from PD's leader; printable
 	FullPrefixes         []string                         `protobuf:"bytes,31,rep,name=full_prefixes,json=fullPrefixes,proto3" json:"full_prefixes,omitempty"`                                                                    // the first 100; printable
 	AuditLoss            *AuditLoss                       `protobuf:"bytes,25,opt,name=audit_loss,json=auditLoss,proto3" json:"audit_loss,omitempty"`                                                                             // absent if no record was dropped
 	Rivals               []*Rival                         `protobuf:"bytes,26,rep,name=rivals,proto3" json:"rivals,omitempty"`
-	AdvertisedPeerUrls   []string                         `protobuf:"bytes,27,rep,name=advertised_peer_urls,json=advertisedPeerUrls,proto3" json:"advertised_peer_urls,omitempty"` // absent before release 0.7
+	AdvertisedPeerUrls   []string                         `protobuf:"bytes,27,rep,name=advertised_peer_urls,json=advertisedPeerUrls,proto3" json:"advertised_peer_urls,omitempty"`
 	ExpiringCertificates []*Certificate                   `protobuf:"bytes,28,rep,name=expiring_certificates,json=expiringCertificates,proto3" json:"expiring_certificates,omitempty"`
 	BlockedTo            []uint64                         `protobuf:"varint,34,rep,packed,name=blocked_to,json=blockedTo,proto3" json:"blocked_to,omitempty"`                        // live members that its data does not reach
 	LargePacketsLost     []uint64                         `protobuf:"varint,35,rep,packed,name=large_packets_lost,json=largePacketsLost,proto3" json:"large_packets_lost,omitempty"` // members with which it can exchange only small packets
 	// The series of /metrics that the doctor's checks declare, at the start of the observation. A new number belongs
-	// here, and needs no field. An absent series is unknown, not zero; releases before 0.7 send none.
+	// here, and needs no field. An absent series is unknown, not zero.
 	Values        map[string]float64 `protobuf:"bytes,36,rep,name=values,proto3" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
 	ValuesError   string             `protobuf:"bytes,37,opt,name=values_error,json=valuesError,proto3" json:"values_error,omitempty"` // why some may be absent
 	unknownFields protoimpl.UnknownFields
@@ -1853,7 +1853,7 @@ func (x *HistoryRequest) GetEndKey() []byte {
 type History struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Periods       []*History_Period      `protobuf:"bytes,1,rep,name=periods,proto3" json:"periods,omitempty"`   // newest first
-	Requests      *RequestHistory        `protobuf:"bytes,2,opt,name=requests,proto3" json:"requests,omitempty"` // absent from older releases
+	Requests      *RequestHistory        `protobuf:"bytes,2,opt,name=requests,proto3" json:"requests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
