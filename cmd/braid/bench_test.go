@@ -288,7 +288,8 @@ func TestCompare(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	table, err := compare.Load(keep)
+	table := &compare.Table{}
+	err = compare.Load(keep, table)
 	if err != nil {
 		t.Fatal(err)
 	}

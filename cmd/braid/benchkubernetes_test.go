@@ -87,7 +87,7 @@ func TestCompareOutputExitStatus(t *testing.T) {
 	t.Chdir(t.TempDir())
 	table := compare.Table{Rows: []*compare.Row{{Nodes: 1, Name: "puts"}}}
 	// The directory keeps even root from saving the table.
-	if err := errors.Join(table.Save("old"), os.Chmod("old", 0o400), os.Mkdir("old.tmp", 0o700)); err != nil {
+	if err := errors.Join(compare.Save("old", &table), os.Chmod("old", 0o400), os.Mkdir("old.tmp", 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
@@ -109,7 +109,7 @@ func TestRefusedComparisonPrintsNoTable(t *testing.T) {
 	t.Parallel()
 	keep := filepath.Join(t.TempDir(), "table.json")
 	table := compare.Table{Data: "other sizes", Rows: []*compare.Row{{Nodes: 3, Name: "an earlier row"}}}
-	if err := table.Save(keep); err != nil {
+	if err := compare.Save(keep, &table); err != nil {
 		t.Fatal(err)
 	}
 	out, err := program(t, "real", "bench", "compare", "--suite=kubernetes", "--keep="+keep).CombinedOutput()
@@ -143,7 +143,8 @@ func TestSummarySurvivesAFailedStage(t *testing.T) {
 	keep, page := filepath.Join(dir, "table.json"), filepath.Join(dir, "table.md")
 	out, err := program(t, "real", "bench", "compare", "--suite=summary", "--systems=multi", "--stages=start,disk,memory,"+stage, "--nodes=1", "--rounds=1",
 		"--keys=1000", "--duration=100ms", "--settle=0s", "--dir="+dir, "--keep="+keep).CombinedOutput()
-	table, errLoad := compare.Load(keep)
+	table := &compare.Table{}
+	errLoad := compare.Load(keep, table)
 	if err == nil || errLoad != nil || len(table.Failures) != 1 || table.Failures[0].Stage != "disk" {
 		t.Fatalf("%v, %v\n%s", err, errLoad, out)
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/tools/bench/compare"
+	"braid/cmd/internal/tools/bench/render"
 )
 
 // checkOutputs finds flags that name an unwritable file, or the same one, before a long measurement.
@@ -64,13 +66,24 @@ func checkWritable(path string) error {
 	return f.Close()
 }
 
+// printResults writes a benchmark's results in the format of -o.
+func printResults(w io.Writer, format string, r compare.Results) error {
+	switch format {
+	case "json":
+		return printJSON(w, r)
+	case "markdown":
+		return render.Markdown(w, r)
+	}
+	return render.Text(w, r)
+}
+
 // renderFile writes a file unless its path is empty.
-func renderFile(path string, render func(io.Writer) error) error {
+func renderFile(path string, write func(io.Writer) error) error {
 	if path == "" {
 		return nil
 	}
 	var b bytes.Buffer
-	if err := render(&b); err != nil {
+	if err := write(&b); err != nil {
 		return err
 	}
 	return os.WriteFile(path, b.Bytes(), 0o644)

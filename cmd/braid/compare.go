@@ -27,12 +27,12 @@ import (
 // compareFlags are the flags of `braid bench compare`.
 type compareFlags struct {
 	compare.Options
-	braid, etcd, before          string
-	keep, plot, markdown, output string
-	systems, variants            []string
-	quiet, render                bool
-	farRoundTrip                 time.Duration
-	seed                         uint64
+	braid, etcd, before    string
+	plot, markdown, output string
+	systems, variants      []string
+	quiet, render          bool
+	farRoundTrip           time.Duration
+	seed                   uint64
 }
 
 // shortComparison is the command that the README gives.
@@ -75,7 +75,7 @@ func compareCommand() *cobra.Command {
 	fs.IntVar(&f.Rounds, "rounds", 5, "rounds of each system; 3 outside the readme suite")
 	fs.Float64Var(&f.Scale, "scale", 1, "factor for durations and data sizes; 0.1 takes minutes instead of hours")
 	fs.StringVar(&f.Dir, "dir", "", "directory in which each cluster gets a temporary folder (default: a temporary one)")
-	fs.StringVar(&f.keep, "keep", "", "JSON file that accumulates results as they arrive, so that stages can be run separately")
+	fs.StringVar(&f.Keep, "keep", "", "JSON file that accumulates results as they arrive, so that stages can be run separately")
 	fs.BoolVar(&f.Resume, "resume", false, "measure only the rounds that --keep lacks")
 	fs.BoolVar(&f.KeepData, "keep-data", false, "kubernetes-large: leave the loaded cluster in --dir, and continue with one that is there")
 	fs.StringVar(&f.Profiles, "profiles", "", "ceilings: directory in which to save the nodes' CPU profiles")
@@ -137,7 +137,7 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 			f.systems = append(f.systems, compare.Before)
 		}
 	}
-	if f.Resume && f.keep == "" || f.KeepData && f.Dir == "" {
+	if f.Resume && f.Keep == "" || f.KeepData && f.Dir == "" {
 		return &config.UsageError{Msg: "--resume needs --keep, and --keep-data needs --dir"}
 	}
 	unless(cmd, "kubernetes-nodes", func() { f.Sizes.Kube.Nodes = min(f.Sizes.Kube.Nodes, f.Sizes.Kube.MaxNodes) })
@@ -206,8 +206,8 @@ func (f *compareFlags) prepareOutputs(cmd *cobra.Command) error {
 			return fmt.Errorf("--profiles: %w", err)
 		}
 	}
-	if !f.render && f.keep != "" {
-		if err := checkWritable(f.keep + ".tmp"); err != nil { // Table.Save renames this file
+	if !f.render && f.Keep != "" {
+		if err := checkWritable(f.Keep + ".tmp"); err != nil { // compare.Save renames this file
 			return fmt.Errorf("--keep: %w", err)
 		}
 	}
@@ -223,30 +223,27 @@ func (f *compareFlags) run(cmd *cobra.Command, nodeFlags []string) (err error) {
 		return f.runLatency(cmd)
 	}
 	t := &compare.Table{}
-	if f.keep != "" {
-		if t, err = compare.Load(f.keep); err != nil {
-			return err
-		}
-		f.Save = func() error { return t.Save(f.keep) }
-	}
-	if !f.render {
-		err = f.measure(cmd, len(t.Rows) > 0, func(ctx context.Context) error { return compare.Run(ctx, f.Options, t) })
-	} else if len(t.Rows) == 0 {
-		err = &config.UsageError{Msg: "--render needs a --keep file with results"}
-	}
-	if len(t.Rows) == 0 && err != nil || errors.Is(err, compare.ErrOtherResults) {
+	show, err := f.obtain(cmd, t, func(ctx context.Context) error { return compare.Run(ctx, f.Options, t) })
+	if !show {
 		return err
 	}
-	// What was measured before an interrupt or a failure is shown all the same.
-	err = errors.Join(err, renderFile(f.plot, t.Plot), renderFile(f.markdown, func(w io.Writer) error { return t.Page(w, f.markdown, f.plot) }))
-	switch out := cmd.OutOrStdout(); f.output {
-	case "json":
-		return errors.Join(err, printJSON(out, t))
-	case "markdown":
-		return errors.Join(err, t.Markdown(out))
-	default:
-		return errors.Join(err, t.Print(out))
+	page := func(w io.Writer) error { return t.Page(w, f.markdown, f.plot) }
+	return errors.Join(err, renderFile(f.plot, t.Plot), renderFile(f.markdown, page), printResults(cmd.OutOrStdout(), f.output, t))
+}
+
+// obtain fills r from --keep, and then by run unless --render is given. What was measured before an interrupt or a
+// failure is to be shown all the same.
+func (f *compareFlags) obtain(cmd *cobra.Command, r compare.Results, run func(context.Context) error) (show bool, err error) {
+	err = compare.Load(f.Keep, r)
+	if err != nil {
+		return false, err
 	}
+	if !f.render {
+		err = f.measure(cmd, r.HasResults(), run)
+	} else if !r.HasResults() {
+		err = &config.UsageError{Msg: "--render needs a --keep file with results"}
+	}
+	return err == nil || r.HasResults() && !errors.Is(err, compare.ErrOtherResults), err
 }
 
 // measure completes the options and calls run. kept says whether --keep had results.

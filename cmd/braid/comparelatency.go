@@ -54,32 +54,14 @@ func (f *compareFlags) latencyOptions() *compare.LatencyOptions {
 	return &compare.LatencyOptions{Options: f.Options, FarRoundTrip: f.farRoundTrip, Seed: f.seed}
 }
 
-func (f *compareFlags) runLatency(cmd *cobra.Command) (err error) {
+func (f *compareFlags) runLatency(cmd *cobra.Command) error {
 	if err := f.latencyOptions().Validate(); err != nil {
 		return &config.UsageError{Msg: config.OneLine(err)}
 	}
 	r := &latency.Report{}
-	if f.keep != "" {
-		r, err = compare.LoadLatency(f.keep)
-		if err != nil {
-			return err
-		}
-		f.Save = func() error { return compare.SaveLatency(f.keep, r) }
-	}
-	if !f.render {
-		err = f.measure(cmd, len(r.Results) > 0, func(ctx context.Context) error { return compare.RunLatency(ctx, *f.latencyOptions(), r) })
-	} else if len(r.Results) == 0 {
-		err = &config.UsageError{Msg: "--render needs a --keep file with results"}
-	}
-	if len(r.Results) == 0 || errors.Is(err, compare.ErrOtherResults) {
+	show, err := f.obtain(cmd, r, func(ctx context.Context) error { return compare.RunLatency(ctx, *f.latencyOptions(), r) })
+	if !show {
 		return err
 	}
-	switch out := cmd.OutOrStdout(); f.output {
-	case "json":
-		return errors.Join(err, printJSON(out, r))
-	case "markdown":
-		return errors.Join(err, r.Markdown(out))
-	default:
-		return errors.Join(err, r.Print(out))
-	}
+	return errors.Join(err, printResults(cmd.OutOrStdout(), f.output, r))
 }

@@ -24,7 +24,7 @@ func TestKeptLatencyReportIsRendered(t *testing.T) {
 		r.Add(latency.Result{Cluster: latency.Cluster{System: system, Nodes: 5}, Condition: latency.Down,
 			Timings: []latency.Timing{{Operation: latency.Put, Succeeded: 1, P50: p50}}})
 	}
-	if err := compare.SaveLatency(keep, r); err != nil {
+	if err := compare.Save(keep, r); err != nil {
 		t.Fatal(err)
 	}
 	for format, want := range map[string]string{"table": " 120.0 (1.50×)", "markdown": "| 120.0 (1.50×) |", "json": `"p50_to_etcd": 1.5`} {

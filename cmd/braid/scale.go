@@ -115,11 +115,7 @@ func scaleCommand() *cobra.Command {
 			return err
 		}
 		asJSON := func(w io.Writer) error { return printJSON(w, report) }
-		show := report.Print
-		if output == "json" {
-			show = asJSON
-		}
-		return errors.Join(err, show(cmd.OutOrStdout()), renderFile(save, asJSON), renderFile(plot, report.Plot))
+		return errors.Join(err, printResults(cmd.OutOrStdout(), output, report), renderFile(save, asJSON), renderFile(plot, report.Plot))
 	}
 	return c
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -20,24 +19,14 @@ import (
 
 // Options say what to compare.
 type Options struct {
-	Systems []System
-	Suite   string
-	Stages  []string // of the suite; empty: all
-	Nodes   []int    // sizes of the clusters, one after the other
-	Rounds  int
-	Scale   float64 // of times and amounts; 1 is what the suite was made for
-	Dir     string  // for data; its device is the one whose writes are counted
-	Command string  // that asked for it, for the table
-	Bar     *bench.Bar
-	// Note is called with a line about what begins, or was just measured.
-	Note func(string)
-	// Save, if not nil, is called whenever the table has changed.
-	Save  func() error
-	Sizes Sizes
+	Driver
+	Suite  string
+	Stages []string // of the suite; empty: all
+	Rounds int
+	Scale  float64 // of times and amounts; 1 is what the suite was made for
+	Sizes  Sizes
 	// TrialNodes are the sizes of the suite Kubernetes.
 	TrialNodes []int
-	// NodeFlags are added to the flags of braid's nodes.
-	NodeFlags []string
 	// Resume measures only the rounds that the table lacks.
 	Resume bool
 	// KeepData leaves the cluster of the suite KubeLarge in Dir, and continues with one that is there.
@@ -213,40 +202,37 @@ func (o *Options) canDelay(t *Table) bool {
 var suiteData = map[string]func(params) string{Summary: params.summaryData, KubeLarge: params.largeData, Ceilings: params.ceilingsData, Failover: params.failoverData,
 	Kubernetes: func(p params) string { return p.Trials.String() }}
 
-// ErrOtherResults is returned by Run before any measurement, and leaves the table unchanged.
-var ErrOtherResults = errors.New("nothing was measured: the kept results are of another build, or of other sizes or times; remove the file or name another")
-
 // describe records the builds and data sizes. Its save finds an unwritable file before any measurement.
 func (o *Options) describe(ctx context.Context, t *Table) error {
 	builds, commits, changed := map[string]string{}, map[string]string{}, false
 	maps.Copy(builds, t.Builds)
 	maps.Copy(commits, t.Commits)
 	for _, sys := range o.Systems {
-		out, err := exec.CommandContext(ctx, sys.Binary, "--version").Output()
+		out, err := sys.version(ctx)
 		if err != nil {
-			return fmt.Errorf("failed to run %s --version: %w", sys.Binary, err)
+			return err
 		}
-		build, _, _ := strings.Cut(string(out), "\n")
+		build, _, _ := strings.Cut(out, "\n")
 		if sys.Name == Tuned {
 			build += fmt.Sprintf(" with %s and %s of timer slack", strings.Join(sys.Env, " "), sys.TimerSlack)
 		} else if len(sys.Env) > 0 {
 			build += " with " + strings.Join(sys.Env, " ")
 		}
 		// All builds of a release have the same first line.
-		_, commit, _ := strings.Cut(string(out), "\nGit SHA: ")
+		_, commit, _ := strings.Cut(out, "\nGit SHA: ")
 		commit, _, _ = strings.Cut(commit, "\n")
 		changed = changed || cmp.Or(builds[sys.Name], build) != build || cmp.Or(commits[sys.Name], commit) != commit
 		builds[sys.Name], commits[sys.Name] = build, commit
 	}
 	if describe := suiteData[o.Suite]; describe != nil {
 		data := describe(o.params(0))
-		if len(t.Rows) > 0 && (changed || t.Data != data) {
+		if t.HasResults() && (changed || t.Data != data) {
 			return ErrOtherResults
 		}
 		t.Data = data
 	}
 	t.Builds, t.Commits = builds, commits
-	t.Machine, t.Date = machine(), time.Now().UTC().Format(time.DateOnly)
+	t.Machine, t.Date = machine(), today()
 	t.Runs = append(slices.DeleteFunc(t.Runs, func(run string) bool { return run == o.Command }), o.Command)
 	return o.save(t)
 }
@@ -256,18 +242,8 @@ func (o *Options) params(nodes int) params {
 }
 
 func (o *Options) save(t *Table) error {
-	if o.Save == nil {
-		return nil
-	}
 	t.sort(o.stages())
-	return o.Save()
-}
-
-func (o *Options) note(line string) {
-	o.Bar.Clear()
-	if o.Note != nil {
-		o.Note(line)
-	}
+	return o.keep(t)
 }
 
 // fail enters an error into the table, unless the run was interrupted.
@@ -287,28 +263,24 @@ func (o *Options) newSide(ctx context.Context, sys System, nodes int, st stage) 
 	p := o.params(nodes)
 	keys := bench.Keys{Size: 16, Space: st.space(p)}
 	args := sys.args(keys.Splits(Regions), st.placed)
-	if !sys.isEtcd() {
-		if st.flags != nil && sys.Name != Single {
-			args = st.flags(p)
-		}
-		args = append(args, o.NodeFlags...)
+	if st.flags != nil && !sys.isEtcd() && sys.Name != Single {
+		args = st.flags(p)
 	}
-	name := fmt.Sprintf("%s-%d", sys.Name, nodes)
-	dir := filepath.Join(o.Dir, o.Suite+"-"+name)
-	if !o.KeepData {
-		if dir, err = freshDir(o.Dir, name); err != nil {
-			return nil, err
-		}
-	}
-	srv, err := start(ctx, sys, nodes, dir, args, func(s *servers) error {
-		if s.keep = o.KeepData; s.keep {
-			s.opts.Given.Args = true
+	configure := func(s *servers) error {
+		if o.KeepData {
+			s.keep, s.opts.Given.Args = true, true
 		}
 		if st.delayed {
 			return s.addDelays(o.DelayHelper, p.Cloud)
 		}
 		return nil
-	})
+	}
+	var srv *servers
+	if o.KeepData {
+		srv, err = o.startIn(ctx, filepath.Join(o.Dir, o.Suite+"-"+clusterName(sys, nodes)), sys, nodes, args, configure)
+	} else {
+		srv, err = o.startNew(ctx, sys, nodes, args, configure)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/render"
 )
 
 func TestParseCPU(t *testing.T) {
@@ -54,7 +55,7 @@ func TestInterruptedStage(t *testing.T) {
 	table := &Table{}
 	table.add(1, "gets", Multi, old)
 	sides := []*side{{servers: &servers{system: System{Name: Multi}}, params: params{nodes: 1}}}
-	o := Options{Rounds: 2, Bar: bench.NewBar(io.Discard)}
+	o := Options{Rounds: 2, Driver: Driver{Bar: bench.NewBar(io.Discard)}}
 	rounds := 0
 	st := stage{name: "gets", measure: func(context.Context, *side) ([]value, error) {
 		if rounds--; rounds < 0 {
@@ -92,8 +93,8 @@ func TestTable(t *testing.T) {
 		t.Errorf("ratios %+v", s)
 	}
 	for _, write := range []func(*strings.Builder) error{
-		func(b *strings.Builder) error { return table.Print(b) },
-		func(b *strings.Builder) error { return table.Markdown(b) },
+		func(b *strings.Builder) error { return render.Text(b, table) },
+		func(b *strings.Builder) error { return render.Markdown(b, table) },
 	} {
 		var out strings.Builder
 		if err := write(&out); err != nil {
@@ -114,10 +115,11 @@ func TestTable(t *testing.T) {
 	}
 
 	path := filepath.Join(t.TempDir(), "table.json")
-	if err := table.Save(path); err != nil {
+	if err := Save(path, table); err != nil {
 		t.Fatal(err)
 	}
-	again, err := Load(path)
+	again, none := &Table{}, &Table{}
+	err := Load(path, again)
 	if err != nil || len(again.Rows) != 3 || again.Rows[0].Values[Multi][1] != 0.6 || again.Rows[0].Goal != 0.65 {
 		t.Error(again, err)
 	}
@@ -125,7 +127,8 @@ func TestTable(t *testing.T) {
 	if len(again.Rows) != 2 {
 		t.Error("the stage is still there")
 	}
-	if none, err := Load(filepath.Join(t.TempDir(), "none")); err != nil || len(none.Rows) != 0 {
+	err = Load(filepath.Join(t.TempDir(), "none"), none)
+	if err != nil || len(none.Rows) != 0 {
 		t.Error(none, err)
 	}
 }
@@ -136,7 +139,7 @@ func TestTableWithoutEtcd(t *testing.T) {
 	table.add(1, "gets", Multi, value{name: "rate", unit: "/s", value: 90, higher: true, goal: 1.1})
 	table.add(1, "gets", Single, value{name: "rate", unit: "/s", value: 100, higher: true, goal: 1.1})
 	var text, markdown, picture strings.Builder
-	if err := errors.Join(table.Print(&text), table.Markdown(&markdown), table.Plot(&picture)); err != nil {
+	if err := errors.Join(render.Text(&text, table), render.Markdown(&markdown, table), table.Plot(&picture)); err != nil {
 		t.Fatal(err)
 	}
 	for _, out := range []string{text.String(), markdown.String()} {
@@ -157,7 +160,7 @@ func TestTableOfTwoBuilds(t *testing.T) {
 	table.add(3, "puts", Multi, value{name: "rate", unit: "/s", value: 90, higher: true})
 	table.add(3, "puts", Before, value{name: "rate", unit: "/s", value: 60, higher: true})
 	var out strings.Builder
-	if err := table.Print(&out); err != nil || !strings.Contains(out.String(), "multi/before") || !strings.Contains(out.String(), "1.50") || strings.Contains(out.String(), "single") {
+	if err := render.Text(&out, table); err != nil || !strings.Contains(out.String(), "multi/before") || !strings.Contains(out.String(), "1.50") || strings.Contains(out.String(), "single") {
 		t.Error(err, out.String())
 	}
 }
@@ -194,7 +197,7 @@ func TestDiskStageIsNotYoung(t *testing.T) {
 }
 
 func TestOptionsValidate(t *testing.T) {
-	good := Options{Suite: "readme", Nodes: []int{1}, Rounds: 1, Scale: 1, Sizes: DefaultSizes(), Systems: []System{{Name: Multi}}}
+	good := Options{Suite: "readme", Rounds: 1, Scale: 1, Sizes: DefaultSizes(), Driver: Driver{Nodes: []int{1}, Systems: []System{{Name: Multi}}}}
 	if err := good.Validate(); err != nil {
 		t.Error(err)
 	}

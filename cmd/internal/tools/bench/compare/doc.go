@@ -9,7 +9,8 @@
 // also die if this process is killed.
 //
 // RunScale compares cluster sizes instead, one cluster at a time. RunLatency does so for the latency of
-// each operation, with delays that outweigh the CPU.
+// each operation, with delays that outweigh the CPU. All three start their clusters through a Driver, keep their
+// Results with Save, and describe them to package render.
 //
 // Servers and clients share the machine, so the ratios mean something and the rates do not.
 package compare

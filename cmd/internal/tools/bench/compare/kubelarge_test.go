@@ -26,7 +26,7 @@ func TestResumeMeasuresOnlyMissingRounds(t *testing.T) {
 	table := &Table{}
 	table.add(1, "gets", Multi, value{name: "rate", value: 7})
 	sys := System{Name: Multi}
-	o := Options{Rounds: 2, Resume: true, Bar: bench.NewBar(io.Discard)}
+	o := Options{Rounds: 2, Resume: true, Driver: Driver{Bar: bench.NewBar(io.Discard)}}
 	st := stage{name: "gets", measure: func(context.Context, *side) ([]value, error) { return []value{{name: "rate", value: 9}}, nil }}
 	if !o.lacks(table, 1, st, sys) {
 		t.Error("one round passes for two")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/render"
 )
 
 // A node holds 1,000 MB in 400 MB of files, and flushes 1 MB a second. A compaction at 1 s discards 500 MB.
@@ -73,14 +74,16 @@ func TestTrialResult(t *testing.T) {
 	for _, v := range trial.values() {
 		table.add(3, "nodes-5000", "off", v)
 	}
-	if err := table.Save(path); err != nil {
+	if err := Save(path, table); err != nil {
 		t.Fatal(err)
 	}
-	if table, err = Load(path); err != nil || len(table.Trials) != 1 || table.Trials[0].Nodes != 5000 {
+	table = &Table{}
+	err = Load(path, table)
+	if err != nil || len(table.Trials) != 1 || table.Trials[0].Nodes != 5000 {
 		t.Fatalf("%+v, %v", table, err)
 	}
 	var text strings.Builder
-	if err := table.Print(&text); err != nil || !strings.Contains(text.String(), "multi/off") || !strings.Contains(text.String(), "no permission") {
+	if err := render.Text(&text, table); err != nil || !strings.Contains(text.String(), "multi/off") || !strings.Contains(text.String(), "no permission") {
 		t.Errorf("%s%v", &text, err)
 	}
 	if table.drop(3, "nodes-5000"); len(table.Trials) != 0 {
@@ -99,7 +102,7 @@ func TestTrialOptions(t *testing.T) {
 		"nodes-100, nodes": func(o *Options) { o.Stages = []string{"nodes-300"} },
 		"two systems":      func(o *Options) { o.Systems = []System{{Name: "a"}, {Name: "a"}} },
 	} {
-		o := Options{Suite: Kubernetes, Systems: []System{{Name: Multi}}, Nodes: []int{3}, Rounds: 1, Scale: 1, Sizes: DefaultSizes(), TrialNodes: []int{100, 200}}
+		o := Options{Suite: Kubernetes, Driver: Driver{Systems: []System{{Name: Multi}}, Nodes: []int{3}}, Rounds: 1, Scale: 1, Sizes: DefaultSizes(), TrialNodes: []int{100, 200}}
 		change(&o)
 		if err := o.Validate(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)

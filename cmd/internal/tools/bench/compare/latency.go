@@ -1,13 +1,9 @@
 package compare
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"slices"
 	"syscall"
 	"time"
@@ -69,29 +65,24 @@ func RunLatency(ctx context.Context, o LatencyOptions, r *latency.Report) error 
 		return err
 	}
 	settings := latency.Settings{Sync: o.Sizes.Cloud.Sync, RoundTrip: o.Sizes.Cloud.RoundTrip, FarRoundTrip: o.FarRoundTrip, Regions: o.Sizes.Regions}
-	if len(r.Results) > 0 && r.Settings != settings {
+	if r.HasResults() && r.Settings != settings {
 		return ErrOtherResults
 	}
-	r.Settings, r.Machine, r.Date = settings, machine(), time.Now().UTC().Format(time.DateOnly)
-	var errs []error
-	for _, sys := range o.Systems {
-		sizes := o.Nodes
-		if sys.isEtcd() {
-			sizes = []int{latency.EtcdNodes}
+	r.Settings, r.Machine, r.Date = settings, machine(), today()
+	return o.eachCluster(ctx, o.sizes, func(sys System, nodes int) error {
+		err := o.measureCluster(ctx, sys, nodes, r)
+		if err != nil {
+			return fmt.Errorf("%s, %s: %w", sys.Name, nodesText(nodes), err)
 		}
-		for _, nodes := range sizes {
-			err := o.measureCluster(ctx, sys, nodes, r)
-			if ctx.Err() != nil {
-				return errors.Join(append(errs, ctx.Err())...)
-			}
-			if err != nil {
-				err = fmt.Errorf("%s, %s: %w", sys.Name, nodesText(nodes), err)
-				o.note("FAILED: " + err.Error())
-				errs = append(errs, err)
-			}
-		}
+		return nil
+	})
+}
+
+func (o *LatencyOptions) sizes(sys System) []int {
+	if sys.isEtcd() {
+		return []int{latency.EtcdNodes}
 	}
-	return errors.Join(errs...)
+	return o.Nodes
 }
 
 // delayedCluster is a cluster of the latency suite.
@@ -103,15 +94,8 @@ type delayedCluster struct {
 
 func (o *LatencyOptions) measureCluster(ctx context.Context, sys System, nodes int, r *latency.Report) (err error) {
 	o.note(fmt.Sprintf("starting %s, %s", sys.Name, nodesText(nodes)))
-	dir, err := freshDir(o.Dir, fmt.Sprintf("%s-%d", sys.Name, nodes))
-	if err != nil {
-		return err
-	}
 	args := sys.args(latency.Splits(o.Sizes.Regions), false)
-	if !sys.isEtcd() {
-		args = append(args, o.NodeFlags...)
-	}
-	srv, err := start(ctx, sys, nodes, dir, args, func(s *servers) error { return s.addDelays(o.DelayHelper, o.Sizes.Cloud) })
+	srv, err := o.startNew(ctx, sys, nodes, args, func(s *servers) error { return s.addDelays(o.DelayHelper, o.Sizes.Cloud) })
 	if err != nil {
 		return err
 	}
@@ -133,10 +117,8 @@ func (o *LatencyOptions) measureCluster(ctx context.Context, sys System, nodes i
 		first := result.Timings[0]
 		o.note(fmt.Sprintf("%s: %s p50 %.1f ms, p99 %.1f ms; %s", title, first.Operation, first.P50, first.P99, result.Leaders))
 		r.Add(result)
-		if o.Save == nil {
-			continue
-		}
-		if err := o.Save(); err != nil {
+		err = o.keep(r)
+		if err != nil {
 			return err
 		}
 	}
@@ -261,34 +243,4 @@ func (c *delayedCluster) killVictim(ctx context.Context) error {
 		return fmt.Errorf("%s has exited by itself", node.Name)
 	}
 	return syscall.Kill(node.Process.PID, syscall.SIGKILL)
-}
-
-// LoadLatency reads a report that was kept, or returns a new one if there is no such file.
-func LoadLatency(path string) (*latency.Report, error) {
-	r := &latency.Report{}
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return r, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.DisallowUnknownFields() // SaveLatency would replace another program's file
-	if err := d.Decode(r); err != nil {
-		return nil, fmt.Errorf("%s is not a report of the latency suite: %w", path, err)
-	}
-	if d.More() {
-		return nil, fmt.Errorf("%s is not a report of the latency suite: more data follows", path)
-	}
-	return r, nil
-}
-
-// SaveLatency keeps a report in a file.
-func SaveLatency(path string, r *latency.Report) error {
-	b, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return err
-	}
-	return replaceFile(path, b)
 }

@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/render"
 )
 
 // plotRowsMax is the number of rows above which only headlines are plotted.
@@ -167,51 +167,32 @@ func (t *Table) notes(lossMark string) []string {
 	return notes
 }
 
-func (t *Table) writeFailures(b *strings.Builder) {
+// Render implements render.Report.
+func (t *Table) Render(p *render.Page) {
+	loss := "%s!"
+	if p.IsMarkdown() {
+		loss = "**%s**"
+		if t.Data != "" {
+			p.Line("\n%s", t.Data)
+		}
+		p.Line("\n- %s", strings.Join(t.notes("Bold"), "\n- "))
+	} else {
+		p.Line("%s", strings.TrimSpace(strings.Join(append(t.notes("!"), t.Data), "\n")))
+	}
+	for _, s := range t.sections() {
+		p.Blank()
+		p.Title(s.title)
+		p.Table(t.grid(s.rows, loss))
+	}
 	if len(t.Failures) > 0 {
-		b.WriteString("\nMeasurements that failed:\n\n")
+		p.Line("\nMeasurements that failed:\n")
 	}
 	for _, f := range t.Failures {
-		fmt.Fprintf(b, "    %s\n", f)
+		p.Line("    %s", f)
 	}
-}
-
-// Print writes the table for a terminal.
-func (t *Table) Print(w io.Writer) error {
-	var b strings.Builder
-	fmt.Fprintln(&b, strings.TrimSpace(strings.Join(append(t.notes("!"), t.Data), "\n")))
-	for _, s := range t.sections() {
-		fmt.Fprintf(&b, "\n%s\n", s.title)
-		for _, cells := range t.grid(s.rows, "%s!") {
-			fmt.Fprintln(&b, strings.Join(cells, "\t"))
-		}
+	if p.IsMarkdown() {
+		p.Line("\nMeasured by:\n\n    %s", strings.Join(t.Runs, "\n    "))
 	}
-	t.writeFailures(&b)
-	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	_, err := io.WriteString(tw, b.String())
-	return errors.Join(err, tw.Flush())
-}
-
-// Markdown writes the table for a document.
-func (t *Table) Markdown(w io.Writer) error {
-	var b strings.Builder
-	if t.Data != "" {
-		fmt.Fprintf(&b, "\n%s\n", t.Data)
-	}
-	fmt.Fprintf(&b, "\n- %s\n", strings.Join(t.notes("Bold"), "\n- "))
-	for _, s := range t.sections() {
-		fmt.Fprintf(&b, "\n### %s\n\n", s.title)
-		for i, cells := range t.grid(s.rows, "**%s**") {
-			fmt.Fprintf(&b, "| %s |\n", strings.Join(cells, " | "))
-			if i == 0 {
-				fmt.Fprintf(&b, "|%s\n", strings.Repeat("---|", len(cells)))
-			}
-		}
-	}
-	t.writeFailures(&b)
-	fmt.Fprintf(&b, "\nMeasured by:\n\n    %s\n", strings.Join(t.Runs, "\n    "))
-	_, err := io.WriteString(w, b.String())
-	return err
 }
 
 // Page writes a Markdown document that will be stored at path. It shows the picture, if one is named.
@@ -227,7 +208,7 @@ func (t *Table) Page(w io.Writer, path, picture string) error {
 		text += fmt.Sprintf("\n![The main ratios; right is better](%s)\n", &url.URL{Path: link})
 	}
 	_, err := io.WriteString(w, text)
-	return errors.Join(err, t.Markdown(w))
+	return errors.Join(err, render.Markdown(w, t))
 }
 
 func nodesText(n int) string {

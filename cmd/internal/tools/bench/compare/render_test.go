@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"braid/cmd/internal/tools/bench/render"
 )
 
 func TestSummaryDoesNotMixSizes(t *testing.T) {
@@ -28,14 +30,14 @@ func TestSummaryNamesTheReleaseAndDoesNotMixItsBuilds(t *testing.T) {
 		if err := os.WriteFile(binary, []byte(script), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		o := Options{Suite: Summary, Scale: 1, Sizes: DefaultSizes(), Systems: []System{{Name: Multi, Binary: binary}}}
+		o := Options{Suite: Summary, Scale: 1, Sizes: DefaultSizes(), Driver: Driver{Systems: []System{{Name: Multi, Binary: binary}}}}
 		if err := o.describe(t.Context(), table); (err != nil) != (commit == "bbbbbbb") || table.Commits[Multi] != "aaaaaaa" {
 			t.Errorf("commit %s: %v, kept %q", commit, err, table.Commits)
 		}
 		table.add(3, "puts", Multi, value{})
 	}
 	var page strings.Builder
-	if err := table.Markdown(&page); err != nil {
+	if err := render.Markdown(&page, table); err != nil {
 		t.Fatal(err)
 	}
 	if text := page.String(); !strings.Contains(text, "multi-group: braid 9.1.") || strings.Contains(text, "aaaaaaa") {

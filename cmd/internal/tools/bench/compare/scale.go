@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os/exec"
 	"runtime"
 	"slices"
 	"strings"
@@ -63,10 +62,9 @@ func (l ScaleLoads) HasRates() bool { return l.has(loadPut) || len(l.among(table
 
 // ScaleOptions configure a scale-out benchmark.
 type ScaleOptions struct {
-	// Systems other than Multi run on three nodes, as baselines.
-	Systems []System
-	Nodes   []int
-	Loads   ScaleLoads
+	// Systems other than Multi run on three nodes, as baselines. Clusters that Keep has are not measured again.
+	Driver
+	Loads ScaleLoads
 	// Clients, if not 0, is the number for every cluster, in place of ClientsPerNode.
 	Clients, ClientsPerNode int
 	Keys                    int64
@@ -87,13 +85,6 @@ type ScaleOptions struct {
 	NoQuota bool
 	Quota   float64 // cores per node; 0 derives it from the machine
 	Cgroup  string  // parent of the nodes' cgroups; empty is this process's own
-
-	Dir     string
-	Command string
-	Bar     *bench.Bar
-	Note    func(string) // told each result; optional
-	// Keep, if not empty, is a file that gets the report after each cluster. Clusters in it are not measured again.
-	Keep string
 }
 
 // Validate says what is wrong with the options.
@@ -134,7 +125,7 @@ func (o *ScaleOptions) Validate() error {
 // RunScale measures one cluster after another. With an error, the report has the finished ones.
 func RunScale(ctx context.Context, o ScaleOptions) (*ScaleReport, error) {
 	r := &ScaleReport{
-		Command: o.Command, Machine: machine(), Date: time.Now().UTC().Format(time.DateOnly), Clients: o.clients(scaleReplicas), Keys: o.Keys,
+		Command: o.Command, Machine: machine(), Date: today(), Clients: o.clients(scaleReplicas), Keys: o.Keys,
 		SettleSeconds: o.Settle.Seconds(), MeasuredSeconds: o.Duration.Seconds(), RegionsPerNode: o.RegionsPerNode,
 		Regions: o.Regions, Replicas: o.Replicas, Loads: o.Loads, BeforeSplit: o.BeforeSplit, Samples: o.Samples,
 	}
@@ -174,27 +165,29 @@ func (o *ScaleOptions) sizes(sys System) []int {
 
 // runClusters measures the loads idle, put and get.
 func (o *ScaleOptions) runClusters(ctx context.Context, quotas *cpuquota.Quotas, r *ScaleReport) error {
-	for _, sys := range o.Systems {
-		for _, nodes := range o.sizes(sys) {
-			if slices.ContainsFunc(r.Clusters, func(c ScaleCluster) bool { return c.System == sys.Name && c.Nodes == nodes }) {
-				continue
-			}
-			c := ScaleCluster{System: sys.Name, Nodes: nodes, Clients: o.clients(nodes)}
-			if err := o.runCluster(ctx, sys, quotas, &c); err != nil {
-				return fmt.Errorf("%s: %w", c.name(), err)
-			}
-			r.Clusters = append(r.Clusters, c)
-			if err := r.save(o.Keep); err != nil {
-				return err
-			}
+	return o.eachCluster(ctx, o.sizes, func(sys System, nodes int) error {
+		if slices.ContainsFunc(r.Clusters, func(c ScaleCluster) bool { return c.System == sys.Name && c.Nodes == nodes }) {
+			return nil
 		}
-	}
-	return nil
+		c := ScaleCluster{System: sys.Name, Nodes: nodes, Clients: o.clients(nodes)}
+		err := o.runCluster(ctx, sys, quotas, &c)
+		if err != nil {
+			return fmt.Errorf("%s: %w", c.name(), err)
+		}
+		r.Clusters = append(r.Clusters, c)
+		return o.save(r)
+	})
+}
+
+func (o *ScaleOptions) save(r *ScaleReport) error {
+	r.compare()
+	return o.keep(r)
 }
 
 // resume records the builds, and takes over the clusters of o.Keep if they were measured in the same way.
 func (o *ScaleOptions) resume(ctx context.Context, r *ScaleReport) error {
-	kept, err := loadScale(o.Keep)
+	kept := &ScaleReport{}
+	err := Load(o.Keep, kept)
 	if err != nil {
 		return err
 	}
@@ -203,15 +196,15 @@ func (o *ScaleOptions) resume(ctx context.Context, r *ScaleReport) error {
 	r.Builds = map[string]string{}
 	maps.Copy(r.Builds, kept.Builds)
 	for _, sys := range o.Systems {
-		out, err := exec.CommandContext(ctx, sys.Binary, "--version").Output()
+		out, err := sys.version(ctx)
 		if err != nil {
-			return fmt.Errorf("failed to run %s --version: %w", sys.Binary, err)
+			return err
 		}
-		r.Builds[sys.Name] = strings.Join(strings.Fields(string(out)), " ")
+		r.Builds[sys.Name] = strings.Join(strings.Fields(out), " ")
 		same = same && cmp.Or(kept.Builds[sys.Name], r.Builds[sys.Name]) == r.Builds[sys.Name]
 	}
 	if kept.HasResults() && !same {
-		return errors.New("nothing was measured: the kept results are of another build or other settings; remove the file or name another")
+		return ErrOtherResults
 	}
 	r.Clusters, r.Table = kept.Clusters, kept.Table
 	return nil
@@ -246,15 +239,11 @@ func (o *ScaleOptions) startCluster(ctx context.Context, sys System, nodes int, 
 	if sys.Name == Multi {
 		args = append(args, fmt.Sprintf("--region-replicas=%d", cmp.Or(o.Replicas, scaleReplicas)))
 	}
-	dir, err := freshDir(o.Dir, fmt.Sprintf("%s-%d", sys.Name, nodes))
-	if err != nil {
-		return nil, err
-	}
 	var limit func(*servers) error
 	if quotas != nil {
 		limit = func(s *servers) error { s.opts.Wrap = quotas.Wrap; return nil }
 	}
-	return start(ctx, sys, nodes, dir, args, limit)
+	return o.startNew(ctx, sys, nodes, args, limit)
 }
 
 func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuquota.Quotas, c *ScaleCluster) (err error) {
@@ -395,12 +384,6 @@ func (o *ScaleOptions) schedulerWait(ctx context.Context, s *servers, c *ScaleCl
 			o.note(fmt.Sprintf("%s: waiting for the scheduler; %s", c.name(), state))
 		}
 		return finished, nil
-	}
-}
-
-func (o *ScaleOptions) note(line string) {
-	if o.Bar.Clear(); o.Note != nil {
-		o.Note(line)
 	}
 }
 

@@ -16,10 +16,11 @@ import (
 
 	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/render"
 )
 
 func TestOrdinaryDirectoryIsNoCgroup(t *testing.T) {
-	o := ScaleOptions{Cgroup: t.TempDir(), Nodes: []int{3}}
+	o := ScaleOptions{Cgroup: t.TempDir(), Driver: Driver{Nodes: []int{3}}}
 	if _, err := o.quotas(); err == nil || !strings.Contains(err.Error(), "cgroups are not available") {
 		t.Fatalf("got %v", err)
 	}
@@ -41,7 +42,7 @@ func TestScaleOptionsAreValidated(t *testing.T) {
 		"four replicas": func(o *ScaleOptions) { o.Replicas = 4 },
 		"regions twice": func(o *ScaleOptions) { o.Regions, o.RegionsPerNode = 9, 1 },
 	} {
-		o := ScaleOptions{Systems: []System{{Name: Multi}}, Nodes: []int{3, 9}, Clients: 9, Keys: 1000, Duration: time.Second, Samples: 1}
+		o := ScaleOptions{Driver: Driver{Systems: []System{{Name: Multi}}, Nodes: []int{3, 9}}, Clients: 9, Keys: 1000, Duration: time.Second, Samples: 1}
 		change(&o)
 		if err := o.Validate(); (err == nil) != (name == "valid") {
 			t.Errorf("%s: %v", name, err)
@@ -67,7 +68,7 @@ func TestScaleEstimateIsOnlyInJSON(t *testing.T) {
 	r := ScaleReport{QuotaSkipped: "turned off", Clusters: []ScaleCluster{scaleCluster(t, Multi, 300, 1, 2, 1, 1), scaleCluster(t, Etcd, 150, 1, 1, 8)}}
 	r.compare()
 	var table, plot strings.Builder
-	if err := r.Print(&table); err != nil || strings.Contains(table.String(), "CPU-second") {
+	if err := render.Text(&table, &r); err != nil || strings.Contains(table.String(), "CPU-second") {
 		t.Fatalf("%v:\n%s", err, &table)
 	}
 	for _, want := range []string{"braid, 4 nodes 300 2.00× 5000 µs 1.60 0 ms 7", "was not measured: turned off"} {
@@ -86,8 +87,8 @@ func TestScaleEstimateIsOnlyInJSON(t *testing.T) {
 func TestScaleOutIsAgainstTheBetterMode(t *testing.T) {
 	r := &ScaleReport{Keys: 1000, QuotaCores: 0.1, Clusters: []ScaleCluster{scaleCluster(t, Multi, 200, 1, 1, 1), scaleCluster(t, Multi, 600, 1, 1, 1, 1, 1, 1, 1, 1, 1),
 		scaleCluster(t, Single, 250, 1, 1, 1), scaleCluster(t, Etcd, 100, 1, 1, 1)}}
-	o := ScaleOptions{Keep: filepath.Join(t.TempDir(), "scale.json")}
-	if err := r.save(o.Keep); err != nil {
+	o := ScaleOptions{Driver: Driver{Keep: filepath.Join(t.TempDir(), "scale.json")}}
+	if err := o.save(r); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := r.ScaleOut.String(), "9 nodes serve 2.40× the puts of single-group mode on 3, and 6.00× those of etcd."; got != want {
@@ -106,7 +107,7 @@ func TestScaleOutIsAgainstTheBetterMode(t *testing.T) {
 		}
 	}
 	r.Clusters[0].Start = nil
-	if err := r.save(o.Keep); err != nil {
+	if err := o.save(r); err != nil {
 		t.Fatal(err)
 	}
 	if err := o.resume(t.Context(), same); err == nil {
@@ -130,7 +131,7 @@ func TestScaleReportsWhenTheLoadWasSpread(t *testing.T) {
 		nine.Start.NodesWithReplicas, nine.Start.PlacedSeconds = tc.used, tc.placed
 		nine.Start.judge(9, 1000)
 		var table strings.Builder
-		if err := r.Print(&table); err != nil || !strings.Contains(strings.Join(strings.Fields(table.String()), " "), tc.want) {
+		if err := render.Text(&table, &r); err != nil || !strings.Contains(strings.Join(strings.Fields(table.String()), " "), tc.want) {
 			t.Errorf("no %q (%v) in:\n%s", tc.want, err, &table)
 		}
 	}

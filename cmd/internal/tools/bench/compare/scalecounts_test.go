@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/tools/bench/render"
 	"braid/cmd/internal/tools/cluster"
 )
 
@@ -79,15 +80,15 @@ func TestScaleReportHasOnlyItsLoads(t *testing.T) {
 		{ScaleLoads{"idle"}, ScaleCluster{System: Multi, Nodes: 21, Idle: idle}, "braid, 21 nodes 2.0 ms 40.0 unknown", "put"},
 	} {
 		r := &ScaleReport{Keys: 1000, QuotaCores: 0.1, Loads: tc.loads, Clusters: []ScaleCluster{tc.cluster}}
-		o := ScaleOptions{Keep: filepath.Join(t.TempDir(), "scale.json")}
+		o := ScaleOptions{Driver: Driver{Keep: filepath.Join(t.TempDir(), "scale.json")}}
 		var table strings.Builder
-		if err := r.Print(&table); err != nil {
+		if err := render.Text(&table, r); err != nil {
 			t.Fatal(err)
 		}
 		if text := strings.Join(strings.Fields(table.String()), " "); !strings.Contains(text, tc.want) || strings.Contains(text, tc.absent) {
 			t.Errorf("want %q and no %q in:\n%s", tc.want, tc.absent, &table)
 		}
-		if err := r.save(o.Keep); err != nil {
+		if err := o.save(r); err != nil {
 			t.Fatal(err)
 		}
 		if err := o.resume(t.Context(), &ScaleReport{Keys: 1000, QuotaCores: 0.1, Loads: tc.loads}); err != nil {

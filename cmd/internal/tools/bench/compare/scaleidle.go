@@ -3,10 +3,10 @@ package compare
 import (
 	"context"
 	"fmt"
-	"io"
 	"time"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/render"
 )
 
 // ScaleIdle is the work of a new cluster without requests, as the mean of its nodes.
@@ -38,12 +38,13 @@ func (o *ScaleOptions) measureIdle(ctx context.Context, s *servers, title string
 	return &ScaleIdle{Cores: cpu.Seconds() / o.Duration.Seconds() / nodes, PerSecond: meter.perSecond.dividedBy(nodes)}, ctx.Err()
 }
 
-func (r *ScaleReport) printIdle(w io.Writer) {
-	fmt.Fprintln(w, "Idle, per node and second\ncluster\tCPU\tpeer messages\tRaft entries\tWAL syncs\tconnections opened")
+func (r *ScaleReport) printIdle(p *render.Page) {
+	p.Title("Idle, per node and second")
+	p.Header("cluster", "CPU", "peer messages", "Raft entries", "WAL syncs", "connections opened")
 	for _, c := range r.Clusters {
 		counts := c.Idle.PerSecond
-		fmt.Fprintf(w, "%s\t%.1f ms\t%s\t%s\t%s\t%s\n", c.name(), 1000*c.Idle.Cores, counts.text(countMessages, "%.1f"),
+		p.Row(c.name(), fmt.Sprintf("%.1f ms", 1000*c.Idle.Cores), counts.text(countMessages, "%.1f"),
 			counts.text(countEntries, "%.1f"), counts.text(countSyncs, "%.1f"), counts.text(countConnections, "%.2f"))
 	}
-	fmt.Fprintln(w)
+	p.Blank()
 }

@@ -2,17 +2,14 @@ package compare
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
 	"slices"
-	"text/tabwriter"
 	"time"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/render"
 )
 
 // ScaleReport is the result of RunScale.
@@ -41,7 +38,7 @@ type ScaleReport struct {
 	Table       []ScaleRow `json:"table,omitempty"`
 }
 
-// HasResults reports whether anything was measured.
+// HasResults implements Results.
 func (r *ScaleReport) HasResults() bool { return len(r.Clusters) > 0 || len(r.Table) > 0 }
 
 // Nine nodes should serve scaleGoal times the puts of the better mode on three.
@@ -76,39 +73,17 @@ func (r *ScaleReport) settings() string {
 		r.Regions, r.replicas(), r.Loads.has(loadIdle), r.Loads.has(loadPut), r.Loads.has(loadGet), r.BeforeSplit, max(r.Samples, 1))
 }
 
-// loadScale returns an empty report if there is no path or file.
-func loadScale(path string) (*ScaleReport, error) {
-	r := &ScaleReport{}
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return r, nil
-	} else if err != nil {
-		return nil, err
-	}
-	if err := json.Unmarshal(b, r); err != nil {
-		return nil, fmt.Errorf("%s is not a report of bench scale: %w", path, err)
-	}
-	if r.Keys == 0 || slices.ContainsFunc(r.Table, func(row ScaleRow) bool { return row.Result == nil }) || slices.ContainsFunc(r.Clusters, func(c ScaleCluster) bool {
+func (r *ScaleReport) checkComplete() error {
+	incomplete := func(c ScaleCluster) bool {
 		return r.Loads.has(loadIdle) && c.Idle == nil || slices.ContainsFunc(r.loads(), func(f scaleFigure) bool {
 			res := f.result(c)
 			return res == nil || res.Against == nil || len(res.NodeCPUSeconds) == 0
 		})
-	}) {
-		return nil, fmt.Errorf("%s is not a complete report of bench scale", path)
 	}
-	return r, nil
-}
-
-func (r *ScaleReport) save(path string) error {
-	if path == "" {
-		return nil
+	if r.Keys == 0 || slices.ContainsFunc(r.Table, func(row ScaleRow) bool { return row.Result == nil }) || slices.ContainsFunc(r.Clusters, incomplete) {
+		return errors.New("it is incomplete")
 	}
-	r.compare()
-	b, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return err
-	}
-	return replaceFile(path, b)
+	return nil
 }
 
 // ScaleCluster holds the results of one cluster.
@@ -293,81 +268,84 @@ func (r *ScaleReport) runsText() string {
 	return fmt.Sprintf("medians of %d samples where a range is given, and otherwise one run,", r.Samples)
 }
 
-// Print writes the report as tables.
-func (r *ScaleReport) Print(out io.Writer) error {
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+// Render implements render.Report.
+func (r *ScaleReport) Render(p *render.Page) {
 	for _, f := range r.figures() {
-		fmt.Fprintf(w, "%s\ncluster\tresult", f.title)
-		for _, base := range r.baselines() {
-			fmt.Fprintf(w, "\tvs %s on %d", scaleLabels[base.System], base.Nodes)
-		}
-		fmt.Fprintln(w, "\ttotal CPU/request\tbusiest/mean\tp99\tfailed")
-		for _, c := range r.Clusters {
-			res := f.result(c)
-			fmt.Fprintf(w, "%s\t%s", c.name(), bench.FormatNumber(f.value(c)))
-			for _, base := range r.baselines() {
-				fmt.Fprintf(w, "\t%.2f×", f.value(c)/f.value(base))
-			}
-			var total float64
-			for _, s := range res.NodeCPUSeconds {
-				total += s
-			}
-			fmt.Fprintf(w, "\t%.0f µs\t%.2f\t%.0f ms\t%d\n", 1e6*total/float64(res.Count),
-				slices.Max(res.NodeCPUSeconds)*float64(c.Nodes)/total, res.Latency.P99, res.Failed)
-		}
-		fmt.Fprintln(w)
+		r.printRates(p, f)
 	}
 	for _, f := range r.figures() {
-		r.printCounts(w, f)
+		r.printCounts(p, f)
 	}
 	if r.Loads.has(loadIdle) {
-		r.printIdle(w)
+		r.printIdle(p)
 	}
 	if r.Loads.has(loadPut) {
-		r.printStarts(w)
+		r.printStarts(p)
 	}
 	if r.ScaleOut != nil {
-		fmt.Fprintln(w, r.ScaleOut)
+		p.Line("%s", r.ScaleOut)
 	}
 	if len(r.Table) > 0 {
-		r.printTable(w)
+		r.printTable(p)
 	}
 	if r.QuotaSkipped != "" && (r.Loads.has(loadPut) || len(r.Table) > 0) {
-		fmt.Fprintf(w, "Throughput under a CPU quota was not measured: %s. Without one, more nodes get no more CPU.\n", r.QuotaSkipped)
+		p.Line("Throughput under a CPU quota was not measured: %s. Without one, more nodes get no more CPU.", r.QuotaSkipped)
 	}
 	for _, c := range r.Clusters {
 		if c.SchedulerBusy {
-			fmt.Fprintf(w, "%s: the scheduler had not finished.\n", c.name())
+			p.Line("%s: the scheduler had not finished.", c.name())
 		}
 	}
 	for _, line := range r.method() {
-		fmt.Fprintln(w, line)
+		p.Line("%s", line)
 	}
-	return w.Flush()
 }
 
-func (r *ScaleReport) printCounts(w io.Writer, f scaleFigure) {
-	fmt.Fprintf(w, "Work of all nodes per %s\n", f.load)
-	fmt.Fprintln(w, "cluster\tpeer messages\tRaft entries\tWAL syncs\tconnections opened\tconnections/s")
+func (r *ScaleReport) printRates(p *render.Page, f scaleFigure) {
+	p.Title(f.title)
+	header := []string{"cluster", "result"}
+	for _, base := range r.baselines() {
+		header = append(header, fmt.Sprintf("vs %s on %d", scaleLabels[base.System], base.Nodes))
+	}
+	p.Header(append(header, "total CPU/request", "busiest/mean", "p99", "failed")...)
+	for _, c := range r.Clusters {
+		res, row := f.result(c), []string{c.name(), bench.FormatNumber(f.value(c))}
+		for _, base := range r.baselines() {
+			row = append(row, fmt.Sprintf("%.2f×", f.value(c)/f.value(base)))
+		}
+		var total float64
+		for _, s := range res.NodeCPUSeconds {
+			total += s
+		}
+		cpu, imbalance := 1e6*total/float64(res.Count), slices.Max(res.NodeCPUSeconds)*float64(c.Nodes)/total
+		p.Row(append(row, fmt.Sprintf("%.0f µs", cpu), fmt.Sprintf("%.2f", imbalance), fmt.Sprintf("%.0f ms", res.Latency.P99), fmt.Sprint(res.Failed))...)
+	}
+	p.Blank()
+}
+
+func (r *ScaleReport) printCounts(p *render.Page, f scaleFigure) {
+	p.Title("Work of all nodes per " + f.load)
+	p.Header("cluster", "peer messages", "Raft entries", "WAL syncs", "connections opened", "connections/s")
 	for _, c := range r.Clusters {
 		res := f.result(c)
 		counts := res.CountsPerRequest
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", c.name(), counts.text(countMessages, "%.3f"), counts.text(countEntries, "%.3f"),
+		p.Row(c.name(), counts.text(countMessages, "%.3f"), counts.text(countEntries, "%.3f"),
 			counts.text(countSyncs, "%.3f"), counts.text(countConnections, "%.2g"), res.CountsPerSecond.text(countConnections, "%.1f"))
 	}
-	fmt.Fprintln(w)
+	p.Blank()
 }
 
-func (r *ScaleReport) printStarts(w io.Writer) {
-	fmt.Fprintln(w, "From the first put\ncluster\tspread after\tfailed puts\twith unknown outcome\tregions\tpeers per node")
+func (r *ScaleReport) printStarts(p *render.Page) {
+	p.Title("From the first put")
+	p.Header("cluster", "spread after", "failed puts", "with unknown outcome", "regions", "peers per node")
 	for _, c := range r.Clusters {
-		layout := "-\t-"
+		regions, peers := "-", "-"
 		if c.Layout != nil {
-			layout = fmt.Sprintf("%d\t%.1f", c.Layout.Regions, c.Layout.PeersPerNode)
+			regions, peers = fmt.Sprint(c.Layout.Regions), fmt.Sprintf("%.1f", c.Layout.PeersPerNode)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", c.name(), c.spreadText(), c.FailedPuts, c.UnknownOutcomes, layout)
+		p.Row(c.name(), c.spreadText(), fmt.Sprint(c.FailedPuts), fmt.Sprint(c.UnknownOutcomes), regions, peers)
 	}
-	fmt.Fprintln(w)
+	p.Blank()
 }
 
 // plotSeries gives each system its colour.

@@ -3,10 +3,10 @@ package compare
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"slices"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/render"
 )
 
 // ScaleRow is one load of the table on one cluster.
@@ -161,64 +161,69 @@ func (r *RowResult) regionsText() string {
 	return fmt.Sprint(r.Layout.Regions)
 }
 
-func (r *ScaleReport) printTable(w io.Writer) {
+func (r *ScaleReport) printTable(p *render.Page) {
 	title := "Requests per second, sharing the machine's CPU"
 	if r.QuotaCores > 0 {
 		title = fmt.Sprintf("Requests per second with %.2f cores per node", r.QuotaCores)
 	}
-	fmt.Fprintln(w, title)
-	fmt.Fprintln(w, "load\tcluster\tresult\tspeed-up\trelative\tbusiest node\tits CPU/request\tpeer messages\tpeer bytes\tregions\tclients' CPU\tp99\tfailed")
+	p.Title(title)
+	p.Header("load", "cluster", "result", "speed-up", "relative", "busiest node", "its CPU/request", "peer messages", "peer bytes", "regions", "clients' CPU", "p99", "failed")
 	for _, row := range r.Table {
 		res := row.Result
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%.3f cores\t%.0f µs\t%s\t%s\t%s\t%.2f cores\t%.0f ms\t%d\n", row.Load, row.cluster(), row.rateText(),
-			ratioText(row.SpeedUp, "×"), ratioText(row.RelativeSpeedUp, ""), res.BusiestCores, 1e6/res.PerBusiestCPUSecond,
-			res.CountsPerRequest.text(countMessages, "%.2f"), res.CountsPerRequest.text(countBytes, "%.0f"), res.regionsText(), res.ClientCores, res.Latency.P99, res.Failed)
+		p.Row(row.Load, row.cluster(), row.rateText(), ratioText(row.SpeedUp, "×"), ratioText(row.RelativeSpeedUp, ""),
+			fmt.Sprintf("%.3f cores", res.BusiestCores), fmt.Sprintf("%.0f µs", 1e6/res.PerBusiestCPUSecond),
+			res.CountsPerRequest.text(countMessages, "%.2f"), res.CountsPerRequest.text(countBytes, "%.0f"), res.regionsText(),
+			fmt.Sprintf("%.2f cores", res.ClientCores), fmt.Sprintf("%.0f ms", res.Latency.P99), fmt.Sprint(res.Failed))
 	}
-	fmt.Fprintln(w, "\nThe speed-up is against the better measured Braid mode on 3 nodes, and is given relative to that of bare-put (for reads, bare-get).")
-	fmt.Fprintln(w, "Peer messages and bytes are those of all nodes per request.")
-	fmt.Fprintln(w)
-	r.printSettling(w)
-	r.printSplits(w)
-	r.printDelays(w)
+	p.Blank()
+	p.Line("The speed-up is against the better measured Braid mode on 3 nodes, and is given relative to that of bare-put (for reads, bare-get).")
+	p.Line("Peer messages and bytes are those of all nodes per request.")
+	p.Blank()
+	r.printSettling(p)
+	r.printSplits(p)
+	r.printDelays(p)
 	for _, row := range r.Table {
 		if row.SchedulerBusy {
-			fmt.Fprintf(w, "%s, %s: the scheduler had not finished.\n", row.cluster(), row.Load)
+			p.Line("%s, %s: the scheduler had not finished.", row.cluster(), row.Load)
 		}
 		if row.Result.Stolen > stealMax || row.BeforeSplit != nil && row.BeforeSplit.Stolen > stealMax {
-			fmt.Fprintf(w, "%s, %s: the host took over %.0f%% of the CPU, so the result is unreliable.\n", row.cluster(), row.Load, 100*stealMax)
+			p.Line("%s, %s: the host took over %.0f%% of the CPU, so the result is unreliable.", row.cluster(), row.Load, 100*stealMax)
 		}
 	}
 }
 
-func (r *ScaleReport) printSplits(w io.Writer) {
+func (r *ScaleReport) printSplits(p *render.Page) {
 	rows := slices.DeleteFunc(slices.Clone(r.Table), func(row ScaleRow) bool { return row.BeforeSplit == nil })
 	if len(rows) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "Requests per second before and after the scheduler acts\nload\tcluster\tbefore\tafter\tratio\tregions before\tregions after\tfailed before")
+	p.Title("Requests per second before and after the scheduler acts")
+	p.Header("load", "cluster", "before", "after", "ratio", "regions before", "regions after", "failed before")
 	for _, row := range rows {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\n", row.Load, row.cluster(), bench.FormatNumber(row.BeforeSplit.PerSecond), bench.FormatNumber(row.Result.PerSecond),
-			ratioText(row.AgainstBeforeSplit, "×"), row.BeforeSplit.regionsText(), row.Result.regionsText(), row.BeforeSplit.Failed)
+		p.Row(row.Load, row.cluster(), bench.FormatNumber(row.BeforeSplit.PerSecond), bench.FormatNumber(row.Result.PerSecond),
+			ratioText(row.AgainstBeforeSplit, "×"), row.BeforeSplit.regionsText(), row.Result.regionsText(), fmt.Sprint(row.BeforeSplit.Failed))
 	}
-	fmt.Fprintln(w)
+	p.Blank()
 }
 
-func (r *ScaleReport) printDelays(w io.Writer) {
+func (r *ScaleReport) printDelays(p *render.Page) {
 	rows := slices.DeleteFunc(slices.Clone(r.Table), func(row ScaleRow) bool { return row.Steady == nil || row.Result.Delays == nil })
 	if len(rows) == 0 {
 		return
 	}
-	text := func(d *bench.KubeDelays) string {
-		progress := "no response"
-		if d.ProgressResponses > 0 {
-			progress = fmt.Sprintf("%.1f, %.1f", d.Progress.P50, d.Progress.P99)
+	event := func(d *bench.KubeDelays) string { return fmt.Sprintf("%.1f, %.1f", d.Event.P50, d.Event.P99) }
+	progress := func(d *bench.KubeDelays) string {
+		if d.ProgressResponses == 0 {
+			return "no response"
 		}
-		return fmt.Sprintf("%.1f, %.1f\t%s", d.Event.P50, d.Event.P99, progress)
+		return fmt.Sprintf("%.1f, %.1f", d.Progress.P50, d.Progress.P99)
 	}
-	fmt.Fprintln(w, "Delays in ms (p50, p99), saturated and at a fixed rate without the quota\nload\tcluster\tevent\tprogress\tfixed rate\tevent\tprogress\tfailed\tpeer messages")
+	p.Title("Delays in ms (p50, p99), saturated and at a fixed rate without the quota")
+	p.Header("load", "cluster", "event", "progress", "fixed rate", "event", "progress", "failed", "peer messages")
 	for _, row := range rows {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%.0f/s\t%s\t%d\t%s\n", row.Load, row.cluster(), text(row.Result.Delays), row.Steady.PerSecond, text(&row.Steady.KubeDelays), row.Steady.Failed,
-			row.Steady.CountsPerRequest.text(countMessages, "%.1f"))
+		saturated, steady := row.Result.Delays, row.Steady
+		p.Row(row.Load, row.cluster(), event(saturated), progress(saturated), fmt.Sprintf("%.0f/s", steady.PerSecond),
+			event(&steady.KubeDelays), progress(&steady.KubeDelays), fmt.Sprint(steady.Failed), steady.CountsPerRequest.text(countMessages, "%.1f"))
 	}
-	fmt.Fprintln(w)
+	p.Blank()
 }

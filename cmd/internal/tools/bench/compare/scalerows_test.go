@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/render"
 )
 
 func tableRow(load, system string, nodes int, perSecond float64) ScaleRow {
@@ -26,7 +27,7 @@ func TestTableComparesWithTheBetterModeAndTheReference(t *testing.T) {
 	})
 	r.compare()
 	var out strings.Builder
-	if err := r.Print(&out); err != nil {
+	if err := render.Text(&out, r); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
@@ -88,8 +89,8 @@ func TestMethodCountsTheSamples(t *testing.T) {
 
 func TestKeptRowsAreNotMeasuredAgain(t *testing.T) {
 	kept := &ScaleReport{Keys: 1000, Loads: ScaleLoads{loadTable}, Table: []ScaleRow{tableRow("list", Multi, 3, 10)}}
-	o := ScaleOptions{Keep: filepath.Join(t.TempDir(), "scale.json"), Loads: ScaleLoads{"list"}, Nodes: []int{3}, Dir: t.TempDir(), Bar: bench.NewBar(io.Discard)}
-	if err := kept.save(o.Keep); err != nil {
+	o := ScaleOptions{Loads: ScaleLoads{"list"}, Driver: Driver{Keep: filepath.Join(t.TempDir(), "scale.json"), Nodes: []int{3}, Dir: t.TempDir(), Bar: bench.NewBar(io.Discard)}}
+	if err := o.save(kept); err != nil {
 		t.Fatal(err)
 	}
 	if err := o.resume(t.Context(), &ScaleReport{Keys: 1000, Loads: o.Loads, Replicas: 5}); err == nil {

@@ -2,12 +2,12 @@ package compare
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
 	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/bench/render"
 )
 
 // Settling is what the scheduler did from the start of a cluster's first load until its last operator had ended.
@@ -52,15 +52,17 @@ func increase(before, after uint64) uint64 {
 	return after - before
 }
 
-func (r *ScaleReport) printSettling(w io.Writer) {
+func (r *ScaleReport) printSettling(p *render.Page) {
 	rows := slices.DeleteFunc(slices.Clone(r.Table), func(row ScaleRow) bool { return row.Settling.Operators == 0 })
 	if len(rows) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "Until the scheduler rested, or the wait for it ended\nload\tcluster\ttime\toperators\tcopied\twrites per second meanwhile")
+	p.Title("Until the scheduler rested, or the wait for it ended")
+	p.Header("load", "cluster", "time", "operators", "copied", "writes per second meanwhile")
 	for _, row := range rows {
 		s := row.Settling
-		fmt.Fprintf(w, "%s\t%s\t%.0f s\t%d\t%.0f MiB\t%s\n", row.Load, row.cluster(), s.Seconds, s.Operators, float64(s.CopiedBytes)/(1<<20), bench.FormatNumber(s.RevisionsPerSecond))
+		p.Row(row.Load, row.cluster(), fmt.Sprintf("%.0f s", s.Seconds), fmt.Sprint(s.Operators),
+			fmt.Sprintf("%.0f MiB", float64(s.CopiedBytes)/(1<<20)), bench.FormatNumber(s.RevisionsPerSecond))
 	}
-	fmt.Fprintln(w)
+	p.Blank()
 }

@@ -25,33 +25,26 @@ const (
 	tableIdleWait = 5 * time.Second
 )
 
-// runTable measures the chosen loads of the table. It goes on after a cluster has failed, because the others' results
-// stand by themselves.
+// runTable measures the chosen loads of the table.
 func (o *ScaleOptions) runTable(ctx context.Context, quotas *cpuquota.Quotas, r *ScaleReport) (failures error) {
 	for _, group := range tableGroups {
-		for _, sys := range o.Systems {
-			for _, nodes := range o.sizes(sys) {
-				// A load runs on the layout that the earlier ones of its group left, so a group is resumed as a whole.
-				loads := o.Loads.among(group.loads)
-				if !slices.ContainsFunc(loads, func(l tableLoad) bool { return r.row(l.name, sys.Name, nodes) == nil }) {
-					continue
-				}
-				t := &tableRun{opts: o, quotas: quotas, cluster: ScaleCluster{System: sys.Name, Nodes: nodes}}
-				rows, err := t.run(ctx, sys, tableGroup{group.fill, loads})
-				r.addRows(rows)
-				if err != nil {
-					failures = errors.Join(failures, fmt.Errorf("%s: %w", t.cluster.name(), err))
-				}
-				if err := r.save(o.Keep); err != nil {
-					return errors.Join(failures, err)
-				}
-				if ctx.Err() != nil {
-					return cmp.Or(failures, ctx.Err())
-				}
-				if err != nil {
-					o.note(fmt.Sprintf("%s failed; continuing with the next cluster: %v", t.cluster.name(), err))
-				}
+		group.loads = o.Loads.among(group.loads)
+		err := o.eachCluster(ctx, o.sizes, func(sys System, nodes int) error {
+			// A load runs on the layout that the earlier ones of its group left, so a group is resumed as a whole.
+			if !slices.ContainsFunc(group.loads, func(l tableLoad) bool { return r.row(l.name, sys.Name, nodes) == nil }) {
+				return nil
 			}
+			t := &tableRun{opts: o, quotas: quotas, cluster: ScaleCluster{System: sys.Name, Nodes: nodes}}
+			rows, err := t.run(ctx, sys, group)
+			r.addRows(rows)
+			if err != nil {
+				err = fmt.Errorf("%s: %w", t.cluster.name(), err)
+			}
+			return errors.Join(err, o.save(r))
+		})
+		failures = errors.Join(failures, err)
+		if ctx.Err() != nil {
+			break
 		}
 	}
 	return failures

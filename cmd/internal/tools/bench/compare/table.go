@@ -1,13 +1,8 @@
 package compare
 
 import (
-	"bytes"
-	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"slices"
 
 	"braid/cmd/internal/tools/bench"
@@ -66,43 +61,14 @@ type Row struct {
 	ReadFromDevice []string `json:"read_from_device,omitempty"`
 }
 
-// Load reads a table that was kept; a new one when there is no such file.
-func Load(path string) (*Table, error) {
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return &Table{}, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	t := &Table{}
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.DisallowUnknownFields() // Save would replace another program's file
-	if err := d.Decode(t); err != nil || d.More() {
-		err = cmp.Or(err, errors.New("more data follows"))
-		return nil, fmt.Errorf("%s is not a table of a comparison: %w", path, err)
-	}
+// HasResults implements Results.
+func (t *Table) HasResults() bool { return len(t.Rows) > 0 }
+
+func (t *Table) checkComplete() error {
 	if slices.Contains(t.Rows, nil) || slices.Contains(t.Trials, nil) {
-		return nil, fmt.Errorf("%s has an empty row", path)
+		return errors.New("it has an empty row")
 	}
-	return t, nil
-}
-
-// Save keeps the table in a file.
-func (t *Table) Save(path string) error {
-	b, err := json.MarshalIndent(t, "", "  ")
-	if err != nil {
-		return err
-	}
-	return replaceFile(path, b)
-}
-
-// replaceFile writes a line of text so that an interruption leaves the old file or the new one.
-func replaceFile(path string, b []byte) error {
-	if err := os.WriteFile(path+".tmp", append(b, '\n'), 0o644); err != nil {
-		return err
-	}
-	return os.Rename(path+".tmp", path)
+	return nil
 }
 
 // drop removes the rows of a stage, which has been measured anew.

@@ -12,7 +12,7 @@ func TestLoadRefusesOtherJSON(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Load(path); (err == nil) != ok {
+		if err := Load(path, &Table{}); (err == nil) != ok {
 			t.Errorf("%s: %v", text, err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"braid/cmd/internal/tools/bench/render"
 	"braid/cmd/internal/tools/cluster"
 )
 
@@ -45,7 +46,7 @@ func TestDeviceReadsStayWithTheirRounds(t *testing.T) {
 		t.Errorf("got %s, %v, want %s", got, err, want)
 	}
 	var page strings.Builder
-	if err := table.Markdown(&page); err != nil || !strings.Contains(page.String(), "| 100 (100–100) ‡ | 100 (100–100) |") || !strings.Contains(page.String(), "- ‡ ") {
+	if err := render.Markdown(&page, table); err != nil || !strings.Contains(page.String(), "| 100 (100–100) ‡ | 100 (100–100) |") || !strings.Contains(page.String(), "- ‡ ") {
 		t.Errorf("%v\n%s", err, &page)
 	}
 }

@@ -2,56 +2,32 @@ package latency
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io"
 	"strings"
-	"text/tabwriter"
+
+	"braid/cmd/internal/tools/bench/render"
 )
 
 // grid is rows of cells; the first has the headings.
 type grid [][]string
 
-// Print writes the report for a terminal.
-func (r *Report) Print(w io.Writer) error {
-	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	_, err := io.WriteString(tw, r.text(func(_ int, cells []string) string { return strings.Join(cells, "\t") }))
-	return errors.Join(err, tw.Flush())
-}
-
-// Markdown writes the report for a document.
-func (r *Report) Markdown(w io.Writer) error {
-	_, err := io.WriteString(w, r.text(func(row int, cells []string) string {
-		line := "| " + strings.Join(cells, " | ") + " |"
-		if row == 0 {
-			line += "\n|" + strings.Repeat("---|", len(cells))
-		}
-		return line
-	}))
-	return err
-}
-
-func (r *Report) text(line func(row int, cells []string) string) string {
-	var b strings.Builder
+// Render implements render.Report.
+func (r *Report) Render(p *render.Page) {
 	s := r.Settings
-	fmt.Fprintf(&b, "%s, %s.\n", r.Date, r.Machine)
-	fmt.Fprintf(&b, "A hop takes %s, or %s to the far member, and a sync %s. Braid starts with %d regions.\n", s.RoundTrip/2, s.FarRoundTrip/2, s.Sync, s.Regions)
-	fmt.Fprintf(&b, "Times are in ms, with their ratio to %s nodes.\n", baseline)
+	p.Line("%s, %s.", r.Date, r.Machine)
+	p.Line("A hop takes %s, or %s to the far member, and a sync %s. Braid starts with %d regions.", s.RoundTrip/2, s.FarRoundTrip/2, s.Sync, s.Regions)
+	p.Line("Times are in ms, with their ratio to %s nodes.", baseline)
 	grids := []grid{
 		r.operationGrid("One client, p50", OneClient),
 		r.operationGrid(fmt.Sprintf("%d clients with all operations, p50", Clients), Mixed),
 		r.putGrid(), r.targetGrid(), r.leaderGrid(), r.failureGrid(),
 	}
 	for _, g := range grids {
-		if len(g) == 1 {
-			continue
-		}
-		b.WriteString("\n")
-		for i, cells := range g {
-			fmt.Fprintln(&b, line(i, cells))
+		if len(g) > 1 {
+			p.Blank()
+			p.Table(g)
 		}
 	}
-	return b.String()
 }
 
 // addRow appends a row with a cell for each cluster, unless all would be empty.

@@ -65,6 +65,9 @@ type Report struct {
 	Targets  []Verdict `json:"targets"`
 }
 
+// HasResults reports whether anything was measured.
+func (r *Report) HasResults() bool { return len(r.Results) > 0 }
+
 // Add enters a result in place of an earlier one, and updates the ratios and targets.
 func (r *Report) Add(result Result) {
 	r.Results = slices.DeleteFunc(r.Results, func(old Result) bool { return old.Cluster == result.Cluster && old.Condition == result.Condition })

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"braid/cmd/internal/tools/bench/render"
 )
 
 func TestTimingsCoverTheMeasuredTime(t *testing.T) {
@@ -68,7 +70,7 @@ func TestRatiosAndTargets(t *testing.T) {
 		}
 	}
 	var text strings.Builder
-	if err := r.Markdown(&text); err != nil {
+	if err := render.Markdown(&text, r); err != nil {
 		t.Fatal(err)
 	}
 	for _, row := range []string{
