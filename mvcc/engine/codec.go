@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"braid/internal/cursor"
 	"braid/mvcc"
 )
 
@@ -134,64 +135,26 @@ func decodeValue(enc []byte, v *mvcc.Version) error {
 	if len(enc) == 0 {
 		return fmt.Errorf("%w: empty", errBadValue)
 	}
-	r := varints{b: enc[1:]}
+	r := cursor.New(enc[1:])
 	switch enc[0] {
 	case valueTombstone1:
-		v.Sub = int64(r.uvarint())
-		if len(r.b) != 0 {
-			r.bad = true
+		v.Sub = int64(r.Uvarint())
+		if r.More() {
+			r.Fail("a tombstone has a value")
 		}
 	case valuePut1:
-		v.Create = v.Mod - mvcc.Revision(r.uvarint())
-		v.Version = int64(r.uvarint())
-		v.Sub = int64(r.uvarint())
-		v.Lease = r.varint()
-		v.Value = r.b
+		v.Create = v.Mod - mvcc.Revision(r.Uvarint())
+		v.Version = int64(r.Uvarint())
+		v.Sub = int64(r.Uvarint())
+		v.Lease = r.Varint()
+		v.Value = r.Rest()
 	default:
 		return fmt.Errorf("%w: unknown format %#x", errBadValue, enc[0])
 	}
-	if r.bad {
+	if r.Failed() {
 		return fmt.Errorf("%w: % x", errBadValue, enc[:min(len(enc), 24)])
 	}
 	return nil
-}
-
-// varints reads variable-length numbers from the front of b; bad is sticky.
-type varints struct {
-	b   []byte
-	bad bool
-}
-
-func (r *varints) uvarint() uint64 {
-	x, n := binary.Uvarint(r.b)
-	if n <= 0 {
-		r.bad = true
-		return 0
-	}
-	r.b = r.b[n:]
-	return x
-}
-
-func (r *varints) varint() int64 {
-	x, n := binary.Varint(r.b)
-	if n <= 0 {
-		r.bad = true
-		return 0
-	}
-	r.b = r.b[n:]
-	return x
-}
-
-// bytes reads a length and as many bytes.
-func (r *varints) bytes() []byte {
-	n := r.uvarint()
-	if r.bad || n > uint64(len(r.b)) {
-		r.bad = true
-		return nil
-	}
-	b := r.b[:n:n]
-	r.b = r.b[n:]
-	return b
 }
 
 func appendIndexKey(dst []byte, rev mvcc.Revision, sub int64) []byte {

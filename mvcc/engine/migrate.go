@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"braid/internal/cursor"
 	"braid/mvcc"
 )
 
@@ -37,12 +38,12 @@ func (m *migration) load(db *pebble.DB) (err error) {
 	if enc, err = decodePlain(enc); err != nil {
 		return err
 	}
-	r := varints{b: enc}
-	passed := int64(r.uvarint())
-	if r.bad {
+	r := cursor.New(enc)
+	passed := int64(r.Uvarint())
+	if r.Failed() {
 		return fmt.Errorf("%w: % x", errBadValue, enc)
 	}
-	m.set(bytes.Clone(r.b), passed)
+	m.set(bytes.Clone(r.Rest()), passed)
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"io"
 
+	"braid/internal/cursor"
 	"braid/mvcc"
 )
 
@@ -142,27 +143,28 @@ func (s *streamReader) frame(payload []byte) error {
 		return fmt.Errorf("%w: checksum", ErrStream)
 	}
 	kind := payload[0]
-	r := varints{b: payload[1:]}
+	r := cursor.New(payload[1:])
 	switch {
 	case kind == frameHeader && s.state == 0:
-		if len(r.b) == 0 || r.b[0] != streamVersion {
+		r.Version(streamVersion)
+		if r.Failed() {
 			return fmt.Errorf("%w: unknown version", ErrStream)
 		}
-		r.b = r.b[1:]
-		span := mvcc.Span{Start: r.bytes(), End: r.bytes()}
-		if r.bad || len(r.b) != 1 {
+		span := mvcc.Span{Start: r.Bytes(), End: r.Bytes()}
+		bounded := r.Byte() != 0
+		if r.Failed() || r.More() {
 			return fmt.Errorf("%w: header", ErrStream)
 		}
-		if r.b[0] == 0 {
+		if !bounded {
 			span.End = nil
 		}
 		if err := s.head(span); err != nil {
 			return err
 		}
 	case kind == frameData && (s.state == frameHeader || s.state == frameData):
-		for len(r.b) > 0 {
-			key, value := r.bytes(), r.bytes()
-			if r.bad {
+		for r.More() {
+			key, value := r.Bytes(), r.Bytes()
+			if r.Failed() {
 				return fmt.Errorf("%w: data", ErrStream)
 			}
 			s.count++
@@ -171,7 +173,8 @@ func (s *streamReader) frame(payload []byte) error {
 			}
 		}
 	case kind == frameEnd && (s.state == frameHeader || s.state == frameData):
-		if n := r.uvarint(); r.bad || n != s.count {
+		n := r.Uvarint()
+		if r.Failed() || n != s.count {
 			return fmt.Errorf("%w: %d versions of %d", ErrStream, s.count, n)
 		}
 	default:

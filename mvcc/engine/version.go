@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"braid/internal/cursor"
 	"braid/mvcc"
 )
 
@@ -35,13 +36,14 @@ func decodeMetadata(suffix []byte, v *mvcc.Version) error {
 	if len(suffix) < revisionLen+subLen {
 		return fmt.Errorf("%w: metadata % x", errBadKey, suffix)
 	}
-	r := varints{b: suffix[revisionLen+subLen:]}
+	r := cursor.New(suffix[revisionLen+subLen:])
 	v.Mod, v.Sub = suffixRevision(suffix), int64(^binary.BigEndian.Uint32(suffix[revisionLen:]))
-	if v.Version, v.Create, v.Lease = int64(r.uvarint()), 0, 0; !v.Tombstone() {
-		v.Create = v.Mod - mvcc.Revision(r.uvarint())
-		v.Lease = r.varint()
+	v.Version, v.Create, v.Lease = int64(r.Uvarint()), 0, 0
+	if !v.Tombstone() {
+		v.Create = v.Mod - mvcc.Revision(r.Uvarint())
+		v.Lease = r.Varint()
 	}
-	if r.bad || len(r.b) > 0 {
+	if r.Failed() || r.More() {
 		return fmt.Errorf("%w: metadata % x", errBadKey, suffix)
 	}
 	return nil
