@@ -64,11 +64,11 @@ func BenchmarkEvaluateAndEncode(b *testing.B) {
 	ov := newOverlay()
 	var ev evaluator
 	ev.begin(nullStore{}, ov, mvcc.Span{}, 1, -1)
-	ev.whole = true // the limit is a turn's, and this is many turns
 	b.ReportAllocs()
 	index := uint64(0)
 	for i := 0; i < b.N; i += batch {
 		index++
+		ev.left = DefaultLimits.TurnKeysMax
 		e := regionpb.Entry{Term: 1, Index: index}
 		for j := range batch {
 			c := &command{}
@@ -102,7 +102,7 @@ func BenchmarkApply(b *testing.B) {
 			h := newHost(1, desc, nil)
 			h.cfg.Engine = engine.store
 			p := InitialPosition(desc, 1)
-			r, err := NewReplica(Config{Replica: 1, Level: currentLevel, Engine: engine.store, Position: p, Order: h.stream, Wake: func() {}, Fatal: func(err error) { b.Fatal(err) }})
+			r, err := NewReplica(Config{Replica: 1, Engine: engine.store, Position: p, Order: h.stream, Wake: func() {}, Fatal: func(err error) { b.Fatal(err) }})
 			must(err)
 			h.r = r
 			h.work()
@@ -141,7 +141,7 @@ func BenchmarkWritePath(b *testing.B) {
 	desc.Span = mvcc.Span{}
 	h := newHost(1, desc, nil)
 	o := newFakeOrder(&desc)
-	r, err := NewReplica(Config{Replica: 1, Level: currentLevel, Engine: nullStore{}, Position: InitialPosition(desc, 1), Order: h.stream, Wake: func() {}, Fatal: func(err error) { b.Fatal(err) }})
+	r, err := NewReplica(Config{Replica: 1, Engine: nullStore{}, Position: InitialPosition(desc, 1), Order: h.stream, Wake: func() {}, Fatal: func(err error) { b.Fatal(err) }})
 	must(err)
 	h.r = r
 	h.lead(6)

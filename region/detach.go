@@ -1,92 +1,13 @@
 package region
 
 import (
-	"fmt"
-	"slices"
-
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/region/regionpb"
 )
 
-// What takes long is done beside the group (raftstore.Handle.Detach): otherwise a leader that
-// deletes a million keys would be silent for longer than an election timeout, and a successor
-// would be elected before the deletion is proposed. There are two such things: the evaluation of a
-// command that looks at very many keys, and the application of a large item, or of any item while
-// the engine makes writers wait. Meanwhile nothing else of the replica is called, so whoever runs
-// them is its owner.
-
-// longCommand is a command that is evaluated beside the group, in an entry of its own. Its request
-// stays in the queue, to be answered if leadership ends, until the entry is proposed.
-type longCommand struct {
-	w    *Write
-	p    *proposal
-	e    regionpb.Entry
-	data []byte
-	v    verdict
-	err  error
-	// fault is the answer to a refusal.
-	fault *regionpb.Error
-}
-
-// detachEvaluation leaves the evaluation of w into the entry p to be done beside the group.
-// Whatever is proposed before it makes it void, so nothing is.
-func (r *Replica) detachEvaluation(p *proposal, w *Write) {
-	l := &longCommand{w: w, p: p, e: regionpb.Entry{Term: p.term, Index: p.index, Fence: r.fence, Seals: r.in.Seals(r.sealed+1, r.lim.SealsMax)}}
-	r.long = l
-	r.detach = func() {
-		c := &command{reply: w.Reply, trace: w.Trace}
-		r.ev.whole = true
-		l.v, l.err = r.evaluate(c, w)
-		r.ev.whole = false
-		l.fault = c.fault
-		if l.v != evaluated || l.err != nil {
-			return
-		}
-		p.cmds, p.bytes = []*command{c}, c.bytes+256
-		l.e.Commands = []regionpb.Command{{Effects: c.effects, Records: c.records}}
-		l.data = l.e.Encode()
-		l.e.Commands = nil
-	}
-}
-
-// proposeLong proposes what was evaluated beside the group, before anything else happens here, if
-// it still belongs at the end of the log (E1); else it is evaluated again, or was refused with
-// the rest of the queue.
-func (r *Replica) proposeLong(h raftstore.Handle) error {
-	l := r.long
-	if l == nil {
-		return nil
-	}
-	r.long = nil
-	if l.err != nil {
-		return fmt.Errorf("evaluating: %w", l.err)
-	}
-	at := slices.Index(r.queue, l.w)
-	ok := at >= 0 && l.v == evaluated && r.mayEvaluate(h) && l.p.term == r.role.Term && l.p.index == h.LastIndex()+1 &&
-		r.proposeEncoded(h, l.p, &l.e, l.data)
-	if !ok && at >= 0 && (l.v == refusal || l.v == outside) {
-		r.ov.rollback(overlayMark{})
-		r.queue = slices.Delete(r.queue, at, at+1)
-		r.leftQueue(1, l.w.size)
-		if l.v == outside { // since it was found to be long the region was split
-			d := r.pos.Descriptor
-			l.fault = &regionpb.Error{Code: regionpb.EpochMismatch, Descriptor: &d}
-		}
-		l.w.Reply(nil, l.fault)
-		return nil
-	}
-	if !ok {
-		r.ov.rollback(overlayMark{})
-		if l.v == undecided {
-			l.w.undecidedAt = r.pos.Index
-		}
-		return nil
-	}
-	r.queue = slices.Delete(r.queue, at, at+1)
-	r.leftQueue(1, l.w.size)
-	return nil
-}
+// A worker that runs for longer than an election timeout costs its group the leadership. So a large item is applied
+// outside the worker (raftstore.Handle.Detach), and so is any item while the engine blocks writers. The group does not
+// call the replica meanwhile, so the detached function owns all that the worker owned.
 
 // stalled says that whoever writes into the engine may have to wait.
 func (r *Replica) stalled() bool { return r.cfg.Stalled != nil && r.cfg.Stalled() }

@@ -30,14 +30,9 @@ type directPrepare struct {
 	reply        func(mvcc.Revision, error)
 }
 
-// PrepareDirect locks, evaluates and prepares one part of req for a coordinator on the store owner (T7). reply is
-// called as Prepare.Reply is: with LockBusy if another attempt is in the way, and with WritesNothing if the success
-// branch or the revocation cannot run here. Any goroutine.
-func (r *Replica) PrepareDirect(owner raftid.StoreID, req *regionpb.DirectRequest, part *regionpb.DirectPart, reply func(mvcc.Revision, error)) {
-	r.Lock(DirectLock(owner, req, part, reply))
-}
-
-// DirectLock returns the request with which Replica.Lock does what PrepareDirect does.
+// DirectLock returns the request with which Replica.Lock locks, evaluates and prepares one part of req for a coordinator
+// on the store owner (T7). reply is called as Prepare.Reply is: with LockBusy if another attempt is in the way, and
+// with WritesNothing if the success branch or the revocation cannot run here.
 func DirectLock(owner raftid.StoreID, req *regionpb.DirectRequest, part *regionpb.DirectPart, reply func(mvcc.Revision, error)) *Lock {
 	d := &directPrepare{
 		txn:          pb.TxnRequest{Compare: part.Compares, Success: make([]*pb.RequestOp, len(part.Puts))},

@@ -16,7 +16,7 @@ import (
 func (h *host) prepareDirect(attempt pdpb.AttemptID, part regionpb.DirectPart) (refusal error) {
 	part.Subs = make([]int64, len(part.Puts))
 	req := &regionpb.DirectRequest{Attempt: attempt, Participants: []regionpb.RegionID{testDesc.ID, testDesc.ID + 1}}
-	h.r.PrepareDirect(1, req, &part, func(_ mvcc.Revision, err error) { refusal = err })
+	h.r.Lock(DirectLock(1, req, &part, func(_ mvcc.Revision, err error) { refusal = err }))
 	h.work()
 	return refusal
 }

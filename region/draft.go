@@ -81,17 +81,10 @@ func (d *draft) handle(w *Write) (bool, error) {
 	case w.Cut > r.through || d.blocked.touches(w.Txn):
 		d.wantCut = max(d.wantCut, w.Cut)
 		d.waiting = append(d.waiting, w)
-	case !w.long:
-		return d.evaluate(w)
-	case r.bulkEnabled():
+	case w.long:
 		d.refuse(w, regionpb.ErrorOf(regionpb.Large))
-	case w.undecidedAt == r.pos.Index:
-		d.awaitRevision(w)
-	default: // a long write is evaluated outside the worker, in an entry of its own
-		if len(d.taken) == 0 {
-			r.detachEvaluation(d.proposal, w)
-		}
-		return false, nil
+	default:
+		return d.evaluate(w)
 	}
 	return true, nil
 }

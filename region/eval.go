@@ -62,9 +62,8 @@ type evaluator struct {
 	// floor is the compaction floor; reads of revisions below it fail.
 	floor mvcc.Revision
 
-	left  int // keys that may still be looked at
-	over  bool
-	whole bool // without that limit: the run is beside the group
+	left int // keys that may still be looked at
+	over bool
 
 	counts *keycount.Index // of r; may be nil
 	leases leaseState
@@ -87,7 +86,7 @@ func (e *evaluator) begin(r mvcc.Reader, ov *overlay, span mvcc.Span, v, floor m
 // visit counts a key that is looked at, and its value; false when there were too many.
 func (e *evaluator) visit(value []byte) bool {
 	e.left -= 1 + len(value)>>10
-	e.over = e.over || e.left < 0 && !e.whole
+	e.over = e.over || e.left < 0
 	return !e.over
 }
 
@@ -355,7 +354,7 @@ func (e *evaluator) each(key, end []byte, at mvcc.Revision, keysOnly bool, fn fu
 		}
 	}
 	state := keycount.Scanner{State: e.r, Resolved: e.v}
-	if at == mvcc.Latest && !e.whole { // the group applies nothing meanwhile
+	if at == mvcc.Latest {
 		state.Index = e.counts
 	}
 	err := state.Scan(s, at, mvcc.ScanOptions{KeysOnly: keysOnly, Tombstones: true}, func(v *mvcc.Version) bool {
@@ -383,40 +382,9 @@ func (e *evaluator) each(key, end []byte, at mvcc.Revision, keysOnly bool, fn fu
 	before(nil)
 }
 
-// count returns the number of living keys of a range.
+// count returns the number of living keys of a range. It goes key by key, so that it can be given up.
 func (e *evaluator) count(key, end []byte, at mvcc.Revision) (n int64) {
-	s, single := spanOf(key, end)
-	if single || !e.whole {
-		// Key by key, because that can be given up.
-		e.each(key, end, at, true, func([]byte, *pending) bool { n++; return true })
-		return n
-	}
-	if s.Empty() {
-		return 0
-	}
-	n, err := e.r.Count(s, at)
-	if err != nil {
-		e.err = err
-		return 0
-	}
-	if at != mvcc.Latest {
-		return n
-	}
-	e.nodes = e.ov.span(s, e.nodes[:0])
-	for _, node := range e.nodes {
-		v, ok, err := mvcc.Head(e.r, node.key, mvcc.Latest)
-		if err != nil {
-			e.err = err
-			return 0
-		}
-		was, is := ok && !v.Tombstone(), !node.cur.tombstone()
-		switch {
-		case is && !was:
-			n++
-		case was && !is:
-			n--
-		}
-	}
+	e.each(key, end, at, true, func([]byte, *pending) bool { n++; return true })
 	return n
 }
 

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
-	"math"
 	"slices"
 
 	"braid/mvcc"
@@ -150,7 +149,7 @@ func (r *Replica) evaluate(c *command, w *Write) (verdict, error) {
 		v, err = r.ev.run(c, w.Txn)
 		r.ev.ahead = nil
 	}
-	if v == evaluated && err == nil && w.Txn != nil && c.bytes > w.size+r.lim.BulkBytes && r.bulkEnabled() {
+	if v == evaluated && err == nil && w.Txn != nil && c.bytes > w.size+r.lim.BulkBytes {
 		c.fault, v = regionpb.ErrorOf(regionpb.Large), refusal
 	}
 	if v == evaluated && err == nil && c.bytes > r.lim.CommandBytesMax && c.changes() > r.lim.CommandBytesMax {
@@ -367,9 +366,8 @@ func (e *evaluator) runLease(cmd *command, l *regionpb.LeaseCommand) (verdict, e
 	return evaluated, e.err
 }
 
-// revoke ends leases, all or none, and deletes their keys, in the order of keys. Several that are too
-// much for one command, or whose records do not all lie here, are refused with TooLarge: their parts may
-// fare better.
+// revoke ends leases, all or none, and deletes their keys, in the order of keys. Several whose records
+// do not all lie here are refused with TooLarge, so that the router divides them.
 func (e *evaluator) revoke(l *regionpb.LeaseCommand) (verdict, error) {
 	list, cmd := l.Leases(), e.cmd
 	refuse := func(code regionpb.Code) (verdict, error) {
@@ -409,14 +407,8 @@ func (e *evaluator) revoke(l *regionpb.LeaseCommand) (verdict, error) {
 		cmd.fault = regionpb.ErrorOf(regionpb.LeaseNotFound)
 		return evaluated, e.err
 	}
-	most, bytesMax := math.MaxInt, math.MaxInt
-	if e.whole && len(ids) > 1 {
-		return refuse(regionpb.TooLarge) // a command of one lease may take its time
-	} else if !e.whole {
-		most = max(e.left, 0) + 1
-		bytesMax = most << 10
-	}
-	keys := e.attached(ids, false, most, bytesMax)
+	most := max(e.left, 0) + 1
+	keys := e.attached(ids, false, most, most<<10)
 	for i := range keys {
 		if !e.visit(keys[i].Key) {
 			return exhausted, nil
@@ -562,9 +554,8 @@ func leaseLocks(l *regionpb.LeaseCommand) []regionpb.LockSpan {
 // withKeys adds to locks that end leases the keys that are attached to them now, and returns those as well:
 // nobody may detach or change them once the lock is granted, and nobody can attach more. Whoever holds the
 // lock acts on applied state, so a key that is being detached counts, until that is applied: its pending
-// version makes the lock wait. From level 2, too many keys are replaced by a lock on all keys (T8). At level 1
-// the result is false when the keys have more than bytesMax bytes, and some are left out.
-func (r *Replica) withKeys(spans []regionpb.LockSpan, bytesMax int) ([]regionpb.LockSpan, []regionpb.Attachment, bool) {
+// version makes the lock wait. Too many keys are replaced by a lock on all keys (T8).
+func (r *Replica) withKeys(spans []regionpb.LockSpan) ([]regionpb.LockSpan, []regionpb.Attachment) {
 	var ids []int64
 	for i := range spans {
 		if spans[i].Lease != 0 && spans[i].Exclusive {
@@ -572,12 +563,9 @@ func (r *Replica) withKeys(spans []regionpb.LockSpan, bytesMax int) ([]regionpb.
 		}
 	}
 	if len(ids) == 0 || escalated(spans) {
-		return slices.Clip(spans), nil, true
+		return slices.Clip(spans), nil
 	}
-	most, bulk := math.MaxInt, r.bulkEnabled()
-	if bulk {
-		most, bytesMax = r.lim.BulkKeys*min(len(ids), leasesCountedMax)+1, r.lim.BulkBytes
-	}
+	most, bytesMax := r.lim.BulkKeys*min(len(ids), leasesCountedMax)+1, r.lim.BulkBytes
 	keys := r.ev.attached(ids, true, most, bytesMax)
 	out := append(make([]regionpb.LockSpan, 0, len(spans)+len(keys)), spans...)
 	size := 0
@@ -585,14 +573,14 @@ func (r *Replica) withKeys(spans []regionpb.LockSpan, bytesMax int) ([]regionpb.
 		out = append(out, regionpb.LockSpan{Span: mvcc.Key(keys[i].Key), Exclusive: true})
 		size += len(keys[i].Key)
 	}
-	if bulk && (len(keys) >= most || size > bytesMax) {
+	if len(keys) >= most || size > bytesMax {
 		all := regionpb.LockSpan{Exclusive: true}
 		if r.cfg.Mutants.NoLockEscalation {
 			all.Span.End = []byte{0}
 		}
-		return append(slices.Clip(spans), all), nil, true
+		return append(slices.Clip(spans), all), nil
 	}
-	return out, keys, size <= bytesMax
+	return out, keys
 }
 
 // leasesCountedMax is how many leases of one lock add to the keys that it may list.

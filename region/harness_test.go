@@ -180,6 +180,10 @@ type fakeStream struct {
 
 func (s *fakeStream) State(pdpb.RegionID) (pdpb.Mark, uint64, bool) { return s.mark, s.newest, s.ok }
 func (s *fakeStream) Report(pdpb.RegionID)                          { s.reports++ }
+
+// WaitMarkFunc need not wake anybody: tests give the replica a turn when they move the mark.
+func (s *fakeStream) WaitMarkFunc(pdpb.RegionID, pdpb.Cut, func(error)) {}
+
 func (s *fakeStream) WaitMark(ctx context.Context, _ pdpb.RegionID, cut pdpb.Cut) error {
 	if s.mark.Cut >= cut {
 		return nil
@@ -240,7 +244,7 @@ func (h *host) start(id pdpb.RegionID) {
 	h.stream = &fakeStream{mark: pdpb.Mark{Rev: 1, Floor: -1}}
 	h.fatal, h.told = nil, false
 	cfg := h.cfg
-	cfg.Engine, cfg.Position, cfg.Level = h.store, p, currentLevel
+	cfg.Engine, cfg.Position = h.store, p
 	if cfg.Orderer == nil {
 		cfg.Order = h.stream
 	}
@@ -354,8 +358,6 @@ func (h *host) crash(id pdpb.RegionID) {
 	h.store = h.store.Crash()
 	h.start(id)
 }
-
-func currentLevel() pdpb.Level { return pdpb.LevelMax }
 
 func must(err error) {
 	if err != nil {

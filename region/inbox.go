@@ -257,12 +257,7 @@ func (r *Replica) publishApplied() {
 	r.mu.Unlock()
 }
 
-func (r *Replica) sharesFsync() bool {
-	if r.cfg.SharedFsyncActive != nil {
-		return r.cfg.SharedFsyncActive()
-	}
-	return r.cfg.SharedFsync
-}
+func (r *Replica) sharesFsync() bool { return r.cfg.SharedFsync != nil && r.cfg.SharedFsync() }
 
 // publish lets other goroutines see the report and what else changes outside apply.
 func (r *Replica) publish() {

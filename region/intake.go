@@ -68,8 +68,8 @@ func (e *entryInfo) unstamped() bool { return e.void || e.meta || e.peers != nil
 type reportKey struct{ upto, term, sealed uint64 }
 
 // NewIntake starts at a position, with an empty window.
-func NewIntake(p *Position, l *Limits, shared bool, m *Mutants) *Intake {
-	in := &Intake{mut: m, shared: shared, limits: l, items: map[uint64]pdpb.Item{}}
+func NewIntake(p *Position, l *Limits, m *Mutants) *Intake {
+	in := &Intake{mut: m, limits: l, items: map[uint64]pdpb.Item{}}
 	in.Reset(p)
 	return in
 }

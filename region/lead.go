@@ -27,7 +27,7 @@ func (r *Replica) lead(h raftstore.Handle, ticks int) (again bool, err error) {
 	if !r.awaitsCut(h) {
 		again, err = r.proposeQueue(h)
 	}
-	if err != nil || r.detach != nil {
+	if err != nil {
 		return false, err
 	}
 	r.idle += ticks
@@ -64,7 +64,7 @@ func (r *Replica) proposeQueue(h raftstore.Handle) (again bool, err error) {
 			return true, nil
 		}
 		proposed, err := r.proposeEntry(h)
-		if err != nil || r.detach != nil {
+		if err != nil {
 			return false, err
 		}
 		if r.ev.over {
@@ -130,11 +130,6 @@ func (r *Replica) gatheringPrepares(list []*Prepare) bool {
 // askMarkTicks is when a mark that has not come is asked for again.
 const askMarkTicks = 20
 
-// markWaiter is optional for an Order.
-type markWaiter interface {
-	WaitMarkFunc(id pdpb.RegionID, cut pdpb.Cut, done func(error))
-}
-
 // askMark asks the stream for a mark that a waiting write needs (C5), once, and to be woken by
 // it: marks alone wake nobody.
 func (r *Replica) askMark(cut pdpb.Cut) {
@@ -142,9 +137,7 @@ func (r *Replica) askMark(cut pdpb.Cut) {
 		return
 	}
 	r.asked, r.askedAge = cut, 0
-	if o, ok := r.cfg.Order.(markWaiter); ok {
-		o.WaitMarkFunc(r.id, cut, func(error) { r.cfg.Wake() })
-	}
+	r.cfg.Order.WaitMarkFunc(r.id, cut, func(error) { r.cfg.Wake() })
 }
 
 // full says that nothing more may be in flight; what is queued waits for apply.
@@ -191,10 +184,7 @@ func (r *Replica) beginEvaluation() {
 // propose appends an entry to the log, at the place that its header says. It returns false when
 // raft dropped it.
 func (r *Replica) propose(h raftstore.Handle, p *proposal, e *regionpb.Entry) bool {
-	return r.proposeEncoded(h, p, e, e.Encode())
-}
-
-func (r *Replica) proposeEncoded(h raftstore.Handle, p *proposal, e *regionpb.Entry, data []byte) bool {
+	data := e.Encode()
 	if r.cfg.Mutants.Forward {
 		r.ov.commit(p.index)
 		if len(e.Seals) > 0 {

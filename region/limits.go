@@ -15,10 +15,9 @@ type Limits struct {
 	// entry of its own.
 	EntryCommandsMax int
 	EntryBytesMax    int
-	// CommandBytesMax bounds what one command changes: a larger one is refused for good (TooLarge), since
+	// CommandBytesMax bounds what one command or prepare changes: a larger one is refused for good (TooLarge), since
 	// its entry would fit into no message to a follower, and nothing after it would ever be committed.
-	// Below the transport's 256 MiB by more than the rest of an entry. From level 2 it also replaces
-	// PrepareBytesMax, and only a request of about that size reaches it.
+	// Below the transport's 256 MiB by more than the rest of an entry. Only a request of about that size reaches it.
 	CommandBytesMax int
 	// PipelineCommandsMin is how many commands must wait for a leader to propose an entry while an
 	// earlier one is not applied. Fewer wait for that: the rounds under way, of the region and of the
@@ -29,8 +28,7 @@ type Limits struct {
 	// Without that batching, transactions take about a tenth more CPU.
 	PipelinePreparesMax int
 	// TurnKeysMax bounds the keys that evaluation looks at in one call of Work, a kilobyte of value
-	// counting as one more; a command that alone needs more is refused as Large, or at level 1
-	// evaluated beside the group.
+	// counting as one more; a command that alone needs more is refused as Large.
 	TurnKeysMax int
 	// TurnBytesMax is the size of an item that is applied beside the group.
 	TurnBytesMax int
@@ -68,10 +66,8 @@ type Limits struct {
 	// HoldTicks is how long a write waits for a quorum that is behind (Z4): long enough for the gateways to send
 	// less, and too short for the write to time out.
 	HoldTicks int
-	// PrepareBytesMax bounds one attempt's part here: a larger one is refused for good (TooLarge). It
-	// is one entry, and it is in the position, which is written with every batch, until it is decided.
-	// PreparedBytesMax bounds what is prepared at a time; more is refused, unless it is alone.
-	PrepareBytesMax  int
+	// PreparedBytesMax bounds what is prepared at a time, which is in the position and so written with every batch.
+	// More is refused, unless it is alone.
 	PreparedBytesMax int
 	// ReadBytesMax, ReadKeysMax bound one reply to a read.
 	ReadBytesMax int
@@ -90,7 +86,7 @@ var (
 		EntryCommandsMax: 512, EntryBytesMax: 512 << 10, CommandBytesMax: 192 << 20,
 		PipelineCommandsMin: 128, PipelinePreparesMax: 8, TurnKeysMax: 16 << 10, TurnBytesMax: 1 << 20, ProposalsMax: 8, SealsMax: 64, SealDelayTicks: 3,
 		ApplyBytesMax: 4 << 20, WindowBytesMax: 32 << 20, ItemsMax: 64 << 10,
-		LocksMax: 4096, LockTicksMax: 30, LockWaitTicksMax: 50, AbortTicks: 20, StandBackTicks: 3, SplitWaitTicks: 5, HoldTicks: 30, PrepareBytesMax: 64 << 20, PreparedBytesMax: 64 << 20,
+		LocksMax: 4096, LockTicksMax: 30, LockWaitTicksMax: 50, AbortTicks: 20, StandBackTicks: 3, SplitWaitTicks: 5, HoldTicks: 30, PreparedBytesMax: 64 << 20,
 		ReadBytesMax: 4 << 20, ReadKeysMax: 100_000, BulkKeys: 2048, BulkBytes: 4 << 20,
 	}
 	TinyLimits = Limits{
@@ -99,7 +95,7 @@ var (
 		EntryCommandsMax: 3, EntryBytesMax: 256, CommandBytesMax: 4 << 10,
 		PipelineCommandsMin: 2, TurnKeysMax: 24, TurnBytesMax: 512, ProposalsMax: 1, SealsMax: 2, SealDelayTicks: 1,
 		ApplyBytesMax: 128, WindowBytesMax: 256, ItemsMax: 4,
-		LocksMax: 4, LockTicksMax: 8, LockWaitTicksMax: 20, AbortTicks: 6, StandBackTicks: 2, SplitWaitTicks: 3, PrepareBytesMax: 4 << 10, PreparedBytesMax: 256,
+		LocksMax: 4, LockTicksMax: 8, LockWaitTicksMax: 20, AbortTicks: 6, StandBackTicks: 2, SplitWaitTicks: 3, PreparedBytesMax: 256,
 		ReadBytesMax: 64, ReadKeysMax: 3,
 	}
 )
@@ -116,7 +112,7 @@ func (l Limits) withDefaults() Limits {
 		{&l.ProposalsMax, &d.ProposalsMax}, {&l.SealsMax, &d.SealsMax}, {&l.SealDelayTicks, &d.SealDelayTicks},
 		{&l.ApplyBytesMax, &d.ApplyBytesMax}, {&l.WindowBytesMax, &d.WindowBytesMax}, {&l.ItemsMax, &d.ItemsMax},
 		{&l.LocksMax, &d.LocksMax}, {&l.LockTicksMax, &d.LockTicksMax}, {&l.LockWaitTicksMax, &d.LockWaitTicksMax},
-		{&l.AbortTicks, &d.AbortTicks}, {&l.StandBackTicks, &d.StandBackTicks}, {&l.SplitWaitTicks, &d.SplitWaitTicks}, {&l.PrepareBytesMax, &d.PrepareBytesMax}, {&l.PreparedBytesMax, &d.PreparedBytesMax},
+		{&l.AbortTicks, &d.AbortTicks}, {&l.StandBackTicks, &d.StandBackTicks}, {&l.SplitWaitTicks, &d.SplitWaitTicks}, {&l.PreparedBytesMax, &d.PreparedBytesMax},
 		{&l.ReadBytesMax, &d.ReadBytesMax}, {&l.ReadKeysMax, &d.ReadKeysMax}, {&l.BulkKeys, &d.BulkKeys}, {&l.BulkBytes, &d.BulkBytes},
 		{&l.HoldTicks, &d.HoldTicks},
 	} {

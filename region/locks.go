@@ -152,9 +152,8 @@ func (t *lockTable) request(l *lock) (ok bool) {
 type grantRules struct {
 	// fence is in force: what was permitted under a lower one is refused (F5).
 	fence pdpb.Fence
-	// withKeys adds to what ends a lease the keys that the lease has now, and returns them; false says that
-	// they are more than can be prepared.
-	withKeys func([]regionpb.LockSpan) ([]regionpb.LockSpan, []regionpb.Attachment, bool)
+	// withKeys adds to what ends a lease the keys that the lease has now, and returns them.
+	withKeys func([]regionpb.LockSpan) ([]regionpb.LockSpan, []regionpb.Attachment)
 	// inFlight says of spans that something that was evaluated before is not numbered yet: what an
 	// attempt reads under its locks must be what all of it leaves behind. It ends by itself.
 	inFlight func([]regionpb.LockSpan) bool
@@ -167,7 +166,7 @@ type grantRules struct {
 }
 
 // grant returns the waiters that got their locks, and those that left: because they must not wait for
-// others, or because they can never be prepared.
+// others, or because their fence is outdated.
 func (t *lockTable) grant(rules grantRules) (granted, refused []*lock) {
 	for i := 0; i < len(t.waiting); {
 		w := t.waiting[i]
@@ -182,19 +181,16 @@ func (t *lockTable) grant(rules grantRules) (granted, refused []*lock) {
 		if rules.anyAge {
 			older = 0
 		}
-		others, fits := t.inFront(spans, older) || w.whole && len(t.held)+older > 0, true // and the keys of its leases need not be looked up
+		others := t.inFront(spans, older) || w.whole && len(t.held)+older > 0 // and the keys of its leases need not be looked up
 		if !others {
-			spans, keys, fits = rules.withKeys(spans)
+			spans, keys = rules.withKeys(spans)
 			others = len(spans) > len(w.spans) && t.inFront(spans[len(w.spans):], older) || rules.goesFirst(spans, i)
 			if len(spans) > len(w.spans) && escalated(spans) {
 				w.spans, w.set = spans, newSpanSet(spans) // so that writes yield to it while it waits
 			}
 		}
-		if !fits || others && w.now {
+		if others && w.now {
 			w.refused = regionpb.LockBusy
-			if !fits {
-				w.refused = regionpb.TooLarge
-			}
 			t.waiting = slices.Delete(t.waiting, i, i+1)
 			refused = append(refused, w)
 			continue

@@ -69,8 +69,7 @@ func (r *Replica) servePeers(h raftstore.Handle) {
 		Busy: freezing || splitting || r.locks.pinned() || r.in.shared, // shared fsync needs this store to be the only replica (N6)
 	}
 	r.peers.Work(h, state)
-	// Members at level 1 may not know polls.
-	if r.bulkEnabled() && !r.cfg.Mutants.NoPacing && r.pacer.Work(h, state, r.clock) {
+	if !r.cfg.Mutants.NoPacing && r.pacer.Work(h, state, r.clock) {
 		r.cfg.Wake()
 	}
 }

@@ -3,7 +3,6 @@ package region
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 
 	"braid/mvcc"
@@ -216,15 +215,11 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 // grantLocks serves the waiting lock requests, and returns the prepares of the direct ones.
 func (r *Replica) grantLocks(h raftstore.Handle) (prepares []*Prepare) {
 	r.ev.left = r.lim.TurnKeysMax
-	// Keys of which the bytes alone are more than a prepare may have need not all be looked up.
-	withKeys := func(spans []regionpb.LockSpan) ([]regionpb.LockSpan, []regionpb.Attachment, bool) {
-		return r.withKeys(spans, r.lim.PrepareBytesMax)
-	}
 	fence := r.fence
 	if r.cfg.Mutants.NoLockFenceCheck {
 		fence = 0
 	}
-	granted, refused := r.locks.grant(grantRules{fence: fence, withKeys: withKeys, quiet: r.inflight.empty(), inFlight: r.inFlight, goesFirst: r.goesFirst, anyAge: r.cfg.Mutants.LocksAnyAge})
+	granted, refused := r.locks.grant(grantRules{fence: fence, withKeys: r.withKeys, quiet: r.inflight.empty(), inFlight: r.inFlight, goesFirst: r.goesFirst, anyAge: r.cfg.Mutants.LocksAnyAge})
 	for _, l := range refused {
 		l.reply(regionpb.LockGrant{}, regionpb.ErrorOf(l.refused))
 	}
@@ -365,7 +360,7 @@ func (r *Replica) blocked(w *Write) bool {
 	}
 	if w.Lease != nil && w.Lease.Op == regionpb.LeaseRevoke {
 		// Which keys it deletes may change while it waits.
-		spans, _, _ = r.withKeys(spans, math.MaxInt)
+		spans, _ = r.withKeys(spans)
 	}
 	return r.locks.inFront(spans, r.waitersBefore(w))
 }
@@ -407,7 +402,7 @@ func (r *Replica) proposePrepares(h raftstore.Handle, list []*Prepare) (taken in
 		x := regionpb.Prepared{Attempt: l.attempt, Participants: q.Request.Participants, Locks: l.spans,
 			Effects: q.Request.Effects, Subs: q.Request.Subs, Records: q.Request.Records}
 		size, refusal := len(x.Encoded()), regionpb.Code(0)
-		if size > r.lim.PrepareBytesMax && (size > r.lim.CommandBytesMax || !r.bulkEnabled()) {
+		if size > r.lim.CommandBytesMax {
 			refusal = regionpb.TooLarge
 		} else if bytesPrepared+bytes+size > r.lim.PreparedBytesMax && bytesPrepared+bytes > 0 {
 			refusal = regionpb.TooManyRequests

@@ -14,7 +14,7 @@ import (
 // that are prepared, leaves nothing locked: who waits goes on in the same turn.
 func TestRefusedPrepareFreesItsLock(t *testing.T) {
 	h := newHost(1, testDesc, func(c *Config) {
-		c.Limits.PrepareBytesMax, c.Limits.CommandBytesMax, c.Limits.PreparedBytesMax = 2000, 2000, 3000
+		c.Limits.CommandBytesMax, c.Limits.PreparedBytesMax = 2000, 3000
 	})
 	h.lead(6)
 	h.commit(11)

@@ -52,6 +52,8 @@ type Order interface {
 	Report(id pdpb.RegionID)
 	// WaitMark returns once State(id).mark.Cut >= cut, asking for a mark if need be (S4).
 	WaitMark(ctx context.Context, id pdpb.RegionID, cut pdpb.Cut) error
+	// WaitMarkFunc is WaitMark with a callback, which it calls once.
+	WaitMarkFunc(id pdpb.RegionID, cut pdpb.Cut, done func(error))
 }
 
 // Orderer numbers the entries of a single-group store, in place of pd's cuts: it makes one item,
@@ -145,8 +147,8 @@ type Observer struct {
 	Swept func(p *Position)
 	// Emptied is called for each span of which a sweep has deleted all keys, once the tombstones are in the engine.
 	Emptied func(mvcc.Span)
-	// Mismatch is called when a bulk effect does not match this replica's state: some replica is damaged, or a
-	// coordinator of release 0.6 has used a wrong stored count.
+	// Mismatch is called when a bulk effect does not match this replica's state: some replica is damaged, or the
+	// entry was built on a wrong count.
 	Mismatch func(error)
 }
 
@@ -257,10 +259,7 @@ type Write struct {
 	ahead *ReadAhead          // finished; may be nil
 	since int                 // the owner's clock when it took it
 	locks []regionpb.LockSpan // made when it first meets a lock
-	// long: it takes more than a turn, so it is evaluated beside the group (detach.go). undecidedAt
-	// is the applied index at which that found it undecided (E4).
-	long        bool
-	undecidedAt uint64
+	long  bool                // it needs more keys than a whole turn allows, and is to be refused as Large
 }
 
 // Config makes a Replica. All fields without "optional" are needed.
@@ -298,19 +297,15 @@ type Config struct {
 	// repeatedly until that happens and must not block. Optional: without it, a configuration change
 	// after a split waits for the engine's next flush.
 	Flush func()
-	// Level returns the format level of the cluster; nil means level 1. It must not block.
-	Level func() pdpb.Level
 	// Limits; zero fields mean DefaultLimits.
 	Limits Limits
-	// SharedFsync: this store is the only voter of the region and of pd and their logs share one
-	// ordered sync, so reports cover what is appended (A1).
-	SharedFsync bool
-	// SharedFsyncActive, if set, replaces SharedFsync. It is called before each report, when all entries
-	// that the report can name are in the WAL's queue, so it may change at any time (N6).
-	SharedFsyncActive func() bool
-	Snapshots         SnapshotBackend // optional: without it the group sends and takes no snapshots
-	Observer          Observer        // optional
-	Mutants           Mutants         // test hook
+	// SharedFsync reports whether this store is the only voter of the region and of pd, and their logs share one ordered
+	// sync. Reports then cover what is appended (A1). It is called before each report, when all entries that the report
+	// can name are in the WAL's queue, so its result may change at any time (N6). Optional.
+	SharedFsync func() bool
+	Snapshots   SnapshotBackend // optional: without it the group sends and takes no snapshots
+	Observer    Observer        // optional
+	Mutants     Mutants         // test hook
 }
 
 // InitialPosition is the position of a replica of a region that has just been created: nothing

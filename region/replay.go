@@ -87,6 +87,7 @@ func (h replayHandle) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) 
 // noOrder is a stream from pd that never connects.
 type noOrder struct{}
 
-func (noOrder) State(pdpb.RegionID) (pdpb.Mark, uint64, bool)           { return pdpb.Mark{}, 0, false }
-func (noOrder) Report(pdpb.RegionID)                                    {}
-func (noOrder) WaitMark(context.Context, pdpb.RegionID, pdpb.Cut) error { return ErrStopped }
+func (noOrder) State(pdpb.RegionID) (pdpb.Mark, uint64, bool)              { return pdpb.Mark{}, 0, false }
+func (noOrder) Report(pdpb.RegionID)                                       {}
+func (noOrder) WaitMark(context.Context, pdpb.RegionID, pdpb.Cut) error    { return ErrStopped }
+func (noOrder) WaitMarkFunc(_ pdpb.RegionID, _ pdpb.Cut, done func(error)) { done(ErrStopped) }

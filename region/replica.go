@@ -54,9 +54,8 @@ type Replica struct {
 	asked    pdpb.Cut // mark that was asked for, askedAge ticks ago
 	askedAge int
 	held     *heldProposal
-	detach   func()       // what this call of Work leaves to be done beside the group (detach.go)
-	long     *longCommand // what was evaluated there
-	sweep    *sweep       // of the next item, until that is applied
+	detach   func() // what this call of Work leaves to be done beside the group (detach.go)
+	sweep    *sweep // of the next item, until that is applied
 	// unannounced says that the batch being built has a sparse import.
 	unannounced bool
 	born        *Position // of the region that the batch being applied has split off
@@ -157,7 +156,7 @@ func NewReplica(cfg Config) (*Replica, error) {
 	r.counts = cfg.Tallies.newIndex()
 	r.gcThreshold = func() mvcc.Revision { return r.Applied().Floor }
 	r.ev.counts = r.counts
-	r.in = NewIntake(&cfg.Position, &r.lim, cfg.SharedFsync, &r.cfg.Mutants)
+	r.in = NewIntake(&cfg.Position, &r.lim, &r.cfg.Mutants)
 	r.peers = reconfig.NewDriver(cfg.Wake, cfg.Mutants.Reconfig)
 	if p := &cfg.Position; p.Descriptor.Origin.Region != 0 && p.Index == p.Descriptor.StartIndex {
 		r.setMustFlush(p.Index) // it may come from a split that was applied just now
@@ -242,10 +241,6 @@ func (r *Replica) Work(h raftstore.Handle) (again bool) {
 			return false
 		}
 		r.in.Commit(h.Committed())
-	}
-	if err := r.proposeLong(h); err != nil {
-		r.fail(err)
-		return false
 	}
 	in := r.takeInbox()
 	r.clock += in.ticks

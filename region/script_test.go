@@ -325,7 +325,8 @@ func (s *script) make(d *datadriven.TestData) {
 				c.Limits.PipelineCommandsMin = 3
 			}
 			c.Limits.SealDelayTicks = 2
-			c.SharedFsync = has(d, "shared")
+			shared := has(d, "shared")
+			c.SharedFsync = func() bool { return shared }
 			switch word(d, "mut") {
 			case "":
 			case "evalearly":

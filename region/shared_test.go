@@ -11,7 +11,7 @@ import (
 // sync of its own.
 func TestSharedFsyncReportsWhatIsAppended(t *testing.T) {
 	for _, shared := range []bool{true, false} {
-		h := newHost(1, testDesc, func(c *Config) { c.SharedFsync = shared })
+		h := newHost(1, testDesc, func(c *Config) { c.SharedFsync = func() bool { return shared } })
 		h.lead(6)
 		h.commit(h.log.LastIndex())
 		h.r.Write(&Write{Txn: putTxn("b", "1"), Reply: nil})
@@ -28,7 +28,7 @@ func TestSharedFsyncReportsWhatIsAppended(t *testing.T) {
 // TestSharedFsyncEnds: a running replica goes back to reporting committed entries only (N6).
 func TestSharedFsyncEnds(t *testing.T) {
 	var active bool
-	h := newHost(1, testDesc, func(c *Config) { c.SharedFsyncActive = func() bool { return active } })
+	h := newHost(1, testDesc, func(c *Config) { c.SharedFsync = func() bool { return active } })
 	h.lead(6)
 	h.commit(h.log.LastIndex())
 	for _, active = range []bool{true, false} {

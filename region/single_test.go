@@ -268,6 +268,10 @@ func (s *lockedStream) set(m pdpb.Mark, newest uint64) {
 	s.changed = make(chan struct{})
 }
 
+func (s *lockedStream) WaitMarkFunc(id pdpb.RegionID, cut pdpb.Cut, done func(error)) {
+	go func() { done(s.WaitMark(context.Background(), id, cut)) }()
+}
+
 func (s *lockedStream) WaitMark(ctx context.Context, _ pdpb.RegionID, cut pdpb.Cut) error {
 	for {
 		s.mu.Lock()
@@ -289,7 +293,7 @@ func (s *lockedStream) WaitMark(ctx context.Context, _ pdpb.RegionID, cut pdpb.C
 func TestReadersWait(t *testing.T) {
 	h := newHost(1, testDesc, nil)
 	st := &lockedStream{mark: pdpb.Mark{Rev: 1, Floor: -1}, changed: make(chan struct{})}
-	r, err := NewReplica(Config{Replica: 1, Level: currentLevel, Engine: h.store, Position: InitialPosition(testDesc, 1), Order: st, Wake: func() {},
+	r, err := NewReplica(Config{Replica: 1, Engine: h.store, Position: InitialPosition(testDesc, 1), Order: st, Wake: func() {},
 		Fatal: func(err error) { t.Error(err) }})
 	must(err)
 	h.r = r

@@ -114,6 +114,8 @@ func (r *Replica) Receive(meta raftstore.SnapshotMeta) (raftstore.SnapshotSink, 
 	return &snapshotSink{r: r, meta: meta}, nil
 }
 
+var _ raftstore.StaleSink = (*snapshotSink)(nil)
+
 // snapshotSink reads the header, then stages the rest in the engine. One goroutine uses it.
 type snapshotSink struct {
 	r    *Replica

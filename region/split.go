@@ -27,7 +27,7 @@ import (
 type Split struct {
 	Key   []byte        // must not change any more
 	Child pdpb.RegionID // of the new region: an id that pd has given out for this
-	Auto  bool          // a policy chose the key; only at level 2
+	Auto  bool          // a policy chose the key
 	// Reply is called exactly once and must not block, when the split is applied or never will be. Unknown
 	// leaves that open. EpochMismatch says that the key does not divide the region, which has changed maybe.
 	// LockLost says to try again, as when the region's peers are changing (G2). So does TooManyRequests, when

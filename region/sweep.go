@@ -55,11 +55,6 @@ func (s *sweep) reportEmptied(report func(mvcc.Span)) {
 	}
 }
 
-// bulkEnabled reports whether all members understand bulk effects.
-func (r *Replica) bulkEnabled() bool {
-	return r.cfg.Level != nil && r.cfg.Level() >= pdpb.LevelMembership
-}
-
 // bulkCommits returns a sweep for the bulk effects that an item commits, and their decisions, or nil.
 func (r *Replica) bulkCommits(h raftstore.Handle, it *pdpb.Item, entries []entryInfo) (*sweep, []pdpb.Decision, error) {
 	var s *sweep

@@ -75,7 +75,7 @@ func TestSplitByLoadMustPay(t *testing.T) {
 			for len(sample) < load.SampleMax {
 				sample = append(sample, c.draw(s)...)
 			}
-			resp := load.DivideWithRelief(sample, int(req.LoadParts), float64(req.GetRelief()))
+			resp := load.Divide(sample, int(req.LoadParts), float64(req.GetRelief()))
 			if got := resp.Outcome == statspb.SplitResponse_SPLIT; got != want || got && len(resp.Keys) != int(req.LoadParts)-1 {
 				t.Errorf("%s on %d stores, %v: %v with %d keys", name, stores, req, resp.Outcome, len(resp.Keys))
 			}
@@ -192,7 +192,7 @@ func TestRefusedSplitNamesItsLastingCause(t *testing.T) {
 		for len(sample) < load.SampleMax {
 			sample = append(sample, draw(s)...)
 		}
-		if got := load.DivideWithRelief(sample, 3, 0).Outcome; got != want {
+		if got := load.Divide(sample, 3, 0).Outcome; got != want {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	}

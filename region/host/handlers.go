@@ -95,7 +95,7 @@ func (s *Server) handleRead(ctx context.Context, from raftid.StoreID, req *regio
 
 func (s *Server) awaitReadable(ctx context.Context, req *regionpb.ReadRequest) error {
 	if r := s.Host.Served(req.Region); r != nil {
-		return r.AwaitReadable(ctx, req)
+		return r.AwaitCut(ctx, req.Cut)
 	}
 	return errNoReplica
 }

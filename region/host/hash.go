@@ -17,14 +17,10 @@ const hashPageRecords = 16384
 // HashState is a pinned engine. The methods are those of mvcc/engine.Snapshot.
 type HashState interface {
 	Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn func(*mvcc.Version) bool) error
-	HashSpan(ctx context.Context, span mvcc.Span, from, at, floor mvcc.Revision, fn func(*mvcc.HashRecord) error) (alive bool, err error)
-	Close() error
-}
-
-// SelectiveHashState is a HashState that can omit records without reading their versions. Otherwise each page of a hash
-// reads its first revision from the start, which is quadratic after a large range delete.
-type SelectiveHashState interface {
+	// HashSelected omits records without reading their versions. Otherwise each page of a hash would read its first
+	// revision from the start, which is quadratic after a large range delete.
 	HashSelected(ctx context.Context, selected func(key []byte) bool, from mvcc.EventID, at, floor mvcc.Revision, fn func(*mvcc.HashRecord) error) error
+	Close() error
 }
 
 // PinHash waits until the requested regions are complete, then pins their state.
@@ -104,20 +100,16 @@ func (v *hashView) AnyAlive() (alive bool, err error) {
 
 var errStopWalk = errors.New("host: hash walk stopped")
 
-func (v *hashView) Walk(ctx context.Context, alive bool, yield func(regionpb.HashRecord) bool) (err error) {
+func (v *hashView) Walk(ctx context.Context, alive bool, yield func(regionpb.HashRecord) bool) error {
 	q := v.req
 	visit := func(r *mvcc.HashRecord) error {
-		skip := r.IfEmpty && alive || r.Mod == q.AfterRev && r.Sub <= q.AfterSub || !v.covers(r.User)
+		skip := r.IfEmpty && alive || r.Mod == q.AfterRev && r.Sub <= q.AfterSub
 		if !skip && !yield(regionpb.Checksum(r)) {
 			return errStopWalk
 		}
 		return nil
 	}
-	if s, ok := v.HashState.(SelectiveHashState); ok {
-		err = s.HashSelected(ctx, v.covers, mvcc.EventID{Rev: q.AfterRev, Sub: q.AfterSub}, q.At, q.Floor, visit)
-	} else {
-		_, err = v.HashSpan(ctx, mvcc.Span{}, q.AfterRev, q.At, q.Floor, visit)
-	}
+	err := v.HashSelected(ctx, v.covers, mvcc.EventID{Rev: q.AfterRev, Sub: q.AfterSub}, q.At, q.Floor, visit)
 	if errors.Is(err, errStopWalk) {
 		return nil
 	}

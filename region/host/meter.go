@@ -53,7 +53,7 @@ func (r *Replica) Lock(l *region.Lock) {
 	r.Replica.Lock(l)
 }
 
-// PrepareDirect is region.Replica.PrepareDirect, counted as any other attempt.
+// PrepareDirect hands over a region.DirectLock, which is counted as any other attempt.
 func (r *Replica) PrepareDirect(owner raftid.StoreID, req *regionpb.DirectRequest, part *regionpb.DirectPart, reply func(mvcc.Revision, error)) {
 	r.Lock(region.DirectLock(owner, req, part, reply))
 }

@@ -187,10 +187,7 @@ func (p *Reporter) SplitKeys(req *statspb.SplitRequest, now time.Duration) (*sta
 		return &statspb.SplitResponse{}, nil
 	}
 	sample = slices.DeleteFunc(sample, func(q load.Request) bool { return !d.Span.Contains(q.First) })
-	if req.Relief == nil {
-		return load.Divide(sample, int(req.LoadParts)), nil
-	}
-	return load.DivideWithRelief(sample, int(req.LoadParts), float64(*req.Relief)), nil
+	return load.Divide(sample, int(req.LoadParts), float64(req.GetRelief())), nil
 }
 
 func (p *Reporter) middle(span mvcc.Span, byKeys bool) ([]byte, error) {

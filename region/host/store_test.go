@@ -55,7 +55,6 @@ func (s *testStore) crash() {
 	s.groups, s.subscribed = map[raftid.GroupID]*raftstore.Group{}, map[pdpb.RegionID]bool{}
 	cfg := s.base
 	cfg.Replica.Store, cfg.Replica.Order, cfg.Replica.Fatal = localStore, s, s.must
-	cfg.Replica.Level = func() pdpb.Level { return pdpb.LevelMax }
 	cfg.Engine, cfg.Groups, cfg.Logs, cfg.Subscriber = s.engine, s, s, s
 	s.must(s.Start(cfg))
 }
@@ -197,11 +196,12 @@ func (s *testStore) LoggedGroups() []raftid.GroupID           { return s.disk.Gr
 func (s *testStore) Destroyed(id raftid.GroupID) []raftid.ReplicaID {
 	return s.disk.Log(id).Destroyed()
 }
-func (s *testStore) Register(r *Replica)                                     { s.subscribed[r.ID()] = true }
-func (s *testStore) Unregister(id pdpb.RegionID)                             { delete(s.subscribed, id) }
-func (s *testStore) State(pdpb.RegionID) (pdpb.Mark, uint64, bool)           { return pdpb.Mark{}, 0, false }
-func (s *testStore) Report(pdpb.RegionID)                                    {}
-func (s *testStore) WaitMark(context.Context, pdpb.RegionID, pdpb.Cut) error { return nil }
+func (s *testStore) Register(r *Replica)                                        { s.subscribed[r.ID()] = true }
+func (s *testStore) Unregister(id pdpb.RegionID)                                { delete(s.subscribed, id) }
+func (s *testStore) State(pdpb.RegionID) (pdpb.Mark, uint64, bool)              { return pdpb.Mark{}, 0, false }
+func (s *testStore) Report(pdpb.RegionID)                                       {}
+func (s *testStore) WaitMarkFunc(_ pdpb.RegionID, _ pdpb.Cut, done func(error)) { done(nil) }
+func (s *testStore) WaitMark(context.Context, pdpb.RegionID, pdpb.Cut) error    { return nil }
 
 // testEngine implements Engine.
 type testEngine struct {

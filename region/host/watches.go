@@ -13,10 +13,6 @@ type WatchTable interface {
 	Feed(id pdpb.RegionID, events []mvcc.Version, through mvcc.Revision)
 	Narrow(id pdpb.RegionID, key []byte)
 	Detach(id pdpb.RegionID)
-}
-
-// WatchWaker is a WatchTable whose readers run concurrently with the replicas.
-type WatchWaker interface {
 	// ReplicaAdvanced reports that a replica is resolved beyond what it has fed. It must not block.
 	ReplicaAdvanced()
 }
@@ -30,7 +26,6 @@ type WatchSource = interface {
 
 // WatchObserver returns an observer that keeps a replica in the table for as long as it has state.
 func WatchObserver(r *Replica, table WatchTable) Observer {
-	waker, _ := table.(WatchWaker)
 	return Observer{
 		Created: func(*Replica) {
 			if pos := r.Applied(); r.Initialized() {
@@ -44,8 +39,8 @@ func WatchObserver(r *Replica, table WatchTable) Observer {
 			Split:     func(child *region.Position) { table.Narrow(r.id, child.Descriptor.Span.Start) },
 			Position: func(pos *region.Position) {
 				// The watermark counts only now (S2). A reader that Feed woke may have asked too early.
-				if waker != nil && r.CompleteThrough() > pos.Revision {
-					waker.ReplicaAdvanced()
+				if r.CompleteThrough() > pos.Revision {
+					table.ReplicaAdvanced()
 				}
 			},
 		},

@@ -13,8 +13,6 @@ import (
 	"braid/watchsvc/remote"
 )
 
-var _ WatchWaker = (*remote.Service)(nil)
-
 // promptTable runs the hub as soon as a feed wakes it, as another core can.
 type promptTable struct {
 	*remote.Service

@@ -11,20 +11,15 @@ import (
 // samplePerPartMin is the fewest sampled requests that justify a part.
 const samplePerPartMin = 16
 
-// The relief of writes on three stores, where a split gains least, and on nine.
-const assumedRelief, largeClusterRelief = 0.1, 0.4
+// largeClusterRelief is the relief of writes on nine stores.
+const largeClusterRelief = 0.4
 
-// Divide is DivideWithRelief for a scheduler of 0.6, which does not say what a split gains.
-func Divide(sample []Request, parts int) *statspb.SplitResponse {
-	return DivideWithRelief(sample, parts, assumedRelief)
-}
-
-// DivideWithRelief returns ascending keys that divide a sample into about so many equal parts, or why there are none.
+// Divide returns ascending keys that divide a sample into about so many equal parts, or why there are none.
 //
 // Every part must have requests in both the oldest and the newest quarter of the sample. Otherwise the load is
 // moving, and one part would soon have all of it and be split again. The split must also gain more than the requests
 // that cross its boundaries cost (K6). relief is the share of the busiest store's work that equal parts take off it.
-func DivideWithRelief(sample []Request, parts int, relief float64) *statspb.SplitResponse {
+func Divide(sample []Request, parts int, relief float64) *statspb.SplitResponse {
 	if relief <= 0 {
 		return whyUndivided(sample, parts)
 	}
@@ -65,7 +60,7 @@ func DivideWithRelief(sample []Request, parts int, relief float64) *statspb.Spli
 
 // whyUndivided responds when a split gains nothing. It says so only if a larger cluster could spread the requests.
 func whyUndivided(sample []Request, parts int) *statspb.SplitResponse {
-	resp := DivideWithRelief(sample, parts, largeClusterRelief)
+	resp := Divide(sample, parts, largeClusterRelief)
 	if resp.Outcome != statspb.SplitResponse_SPLIT {
 		return resp
 	}

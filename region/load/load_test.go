@@ -6,6 +6,9 @@ import (
 	"testing"
 )
 
+// smallClusterRelief is the relief of writes on three stores, where a split gains least.
+const smallClusterRelief = 0.1
+
 func TestDivide(t *testing.T) {
 	key := func(n int) []byte { return fmt.Appendf(nil, "%04d", n) }
 	scattered := func(i int) int { return i * 37 % 100 }
@@ -37,7 +40,7 @@ func TestDivide(t *testing.T) {
 		for i := range c.n {
 			sample = append(sample, c.request(i))
 		}
-		resp := Divide(sample, 4)
+		resp := Divide(sample, 4, smallClusterRelief)
 		if got := fmt.Sprintf("%v %s", resp.Outcome, resp.Keys); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
@@ -54,7 +57,7 @@ func TestSampleIsBoundedAndSeesPeriodicLoad(t *testing.T) {
 		}
 	}
 	sample := m.EndSample()
-	if keys := Divide(sample, period).Keys; len(sample) != SampleMax || len(keys) < period-2 {
+	if keys := Divide(sample, period, smallClusterRelief).Keys; len(sample) != SampleMax || len(keys) < period-2 {
 		t.Errorf("%d requests were sampled, and divided at %v", len(sample), keys)
 	}
 	if got := m.Take(); got != [NumKinds]uint64{Read: requests} || m.Count(Read, 1) {
@@ -78,7 +81,7 @@ func TestPartsHaveEqualUnits(t *testing.T) {
 			}
 			all = append(all, r)
 		}
-		keys := DivideWithRelief(m.EndSample(), 4, largeClusterRelief).Keys
+		keys := Divide(m.EndSample(), 4, largeClusterRelief).Keys
 		units, total := make([]int, len(keys)+1), 0
 		for _, r := range all {
 			units[keyList(keys).through(r.First)] += r.Units

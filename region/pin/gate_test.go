@@ -43,11 +43,7 @@ func TestGate(t *testing.T) {
 }
 
 func TestPeers(t *testing.T) {
-	table := &pdpb.Cluster{Level: pdpb.LevelStatic, Members: []pdpb.Member{{Store: pdpb.Store{ID: 1}}, {Store: pdpb.Store{ID: 2}}, {Store: pdpb.Store{ID: 3}}}}
-	if got := slices.Concat(Peers(nil, 2), Peers(table, 2)); len(got) > 0 {
-		t.Errorf("polls %v at cluster version 1", got)
-	}
-	table.Level = pdpb.LevelMembership
+	table := &pdpb.Cluster{Members: []pdpb.Member{{Store: pdpb.Store{ID: 1}}, {Store: pdpb.Store{ID: 2}}, {Store: pdpb.Store{ID: 3}}}}
 	if got := Peers(table, 2); !slices.Equal(got, []raftid.StoreID{1, 3}) {
 		t.Errorf("polls %v, want 1 and 3", got)
 	}

@@ -25,12 +25,8 @@ func NewTable(self raftid.StoreID, ttl time.Duration) *Table {
 	return &Table{self: self, gate: gate{ttl: ttl}}
 }
 
-// Peers returns the members that a store polls. There are none at cluster version 1, where a peer may not know the
-// call.
+// Peers returns the members that a store polls.
 func Peers(members *pdpb.Cluster, self raftid.StoreID) (peers []raftid.StoreID) {
-	if members == nil || members.Level < pdpb.LevelMembership {
-		return nil
-	}
 	for _, m := range members.Members {
 		if m.ID != self {
 			peers = append(peers, m.ID)

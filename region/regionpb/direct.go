@@ -12,15 +12,15 @@ import (
 )
 
 // DirectRequest asks the leaders on one store to lock, evaluate and prepare their parts of an attempt (T7).
-// Its response is that of a PrepareRequest. Only at level 3.
+// Its response is that of a PrepareRequest.
 type DirectRequest struct {
 	Attempt      pdpb.AttemptID
 	Fence        pdpb.Fence // under which it was permitted (F5)
 	Participants []RegionID // on all stores, ascending
 	Parts        []DirectPart
-	// Revocation, if not nil, is what each part does in place of compares and puts. Releases through 0.6 refuse it.
+	// Revocation, if not nil, is what each part does in place of compares and puts.
 	Revocation *DirectRevocation
-	// Registration, if not nil, is what the parts do besides. It excludes Revocation. Releases through 0.6 refuse it.
+	// Registration, if not nil, is what the parts do besides. It excludes Revocation.
 	Registration *DirectRegistration
 }
 

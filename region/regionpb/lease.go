@@ -206,7 +206,7 @@ type LeaseCommand struct {
 	Grant     uint64
 	TTL       int64 // LeaseGrant: seconds
 	Remaining int64 // LeaseCheckpoint: seconds
-	// Span is that of a LeaseRegister or LeaseAttach. From level 5, a LeaseGrant registers it too, unless it is zero.
+	// Span is that of a LeaseRegister or LeaseAttach. A LeaseGrant registers it too, unless it is zero.
 	Span mvcc.Span
 	// Term, if not 0: only a leader of that term may execute it. Who decided that a lease is over
 	// did so by the clock of that term (L5).
@@ -218,7 +218,7 @@ type LeaseCommand struct {
 	Only bool
 	Keys [][]byte
 	// WantSpans asks that a LeaseRevoke's refusal with LeaseSpread name the registered spans. It travels in place of
-	// the TTL, where releases through 0.6 ignore it. They could not decode such a refusal.
+	// the TTL.
 	WantSpans bool
 }
 

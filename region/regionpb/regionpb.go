@@ -133,7 +133,7 @@ const (
 	// LeaseHasMore: a lease has keys that its revocation was not permitted to delete; not executed.
 	LeaseHasMore
 	// Large: the command reads or changes too much for the leader to evaluate, and must run as an attempt (T8);
-	// not executed. Only at level 2.
+	// not executed.
 	Large
 )
 
@@ -199,7 +199,7 @@ type ReadRequest struct {
 	// are not used with it. A key that is listed twice is returned twice.
 	Keys [][]byte
 	// Gets says that each of Keys is a get of its own, which must not wait long for the others. The response then also
-	// ends once the disk has been slow. Releases through 0.7 ignore it.
+	// ends once the disk has been slow.
 	Gets bool
 	// Limit bounds the keys returned after the filters; 0 is no limit.
 	Limit     int64
@@ -216,7 +216,7 @@ type ReadRequest struct {
 	// eight bytes, and encodings. Lease, if not 0, asks for the keys of the span that are attached
 	// to it; both together ask whether keys of the region may be attached to it, which one empty key
 	// says. All look at what is applied, which includes everything through Cut; they have no history.
-	// From level 5, Leases with KeysOnly asks for the leases that the region is registered for, as keys that have only
+	// Leases with KeysOnly asks for the leases that the region is registered for, as keys that have only
 	// a lease. They are in the unsigned order of their ids, and begin after Lease.
 	Leases bool
 	Lease  int64
@@ -224,10 +224,10 @@ type ReadRequest struct {
 	// of the span that are attached to them now, each with its lease. The reply answers as many of them
 	// as fit, in their order, and Count says how many; of records it is always one at least.
 	Of []int64
-	// WantKeyBytes, with CountOnly, also asks for the lengths of the keys. Releases through 0.5 ignore it.
+	// WantKeyBytes, with CountOnly, also asks for the lengths of the keys.
 	WantKeyBytes bool
 	// WantScan, with CountOnly, asks for a count that reads the keys, and uses no stored or cached count (T8). It
-	// overrides WantKeyBytes. Releases through 0.6 ignore it.
+	// overrides WantKeyBytes.
 	WantScan bool
 	// Done, if not nil, is closed when nobody waits for the response. It stands for the context in a read that has
 	// none, which then fails with Abandoned. It is not encoded.

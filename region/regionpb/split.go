@@ -12,7 +12,7 @@ import (
 type SplitRequest struct {
 	Region, Child RegionID
 	Key           []byte
-	Auto          bool // a policy chose the key; only at level 2
+	Auto          bool // a policy chose the key
 }
 
 const splitRequestVersion = 1

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TimedWrite is a byte that may precede a write request at level 3. It is no request version. The leader then puts
+// TimedWrite is a byte that may precede a write request. It is no request version. The leader then puts
 // its stage times before the response.
 const TimedWrite = 0x80
 

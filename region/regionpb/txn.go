@@ -230,7 +230,7 @@ type PrepareRequest struct {
 	Effects      []Effect
 	Subs         []int64
 	Records      []RecordEffect
-	// LockedAs, if not 0, is the id under which the attempt took its lock (T10). Only at level 2.
+	// LockedAs, if not 0, is the id under which the attempt took its lock (T10).
 	LockedAs pdpb.AttemptID
 	Store    raftid.StoreID // of the grant; not encoded
 }

@@ -173,78 +173,25 @@ func checkSum(ctx context.Context, t *testing.T, n *testNode, rev int64) {
 	}
 }
 
-// TestTooLargeForARegion: at level 1, a transaction whose part in one region is larger than a region takes has
-// etcd's error and no effect, and leaves nothing locked.
+// A transaction whose part in one region is larger than an entry has etcd's error and no effect, and leaves nothing locked.
 func TestTooLargeForARegion(t *testing.T) {
-	c := newCluster(t, 1, splitAt("m"), func(c *config.Config) { c.HoldClusterVersion = true })
+	c := newCluster(t, 1, splitAt("m"))
 	limits := store.LockLimits(100*time.Millisecond, 7*time.Second, time.Second)
-	limits.PrepareBytesMax = 2000
+	limits.CommandBytesMax = 2000
 	limits.LockTicksMax, limits.LockWaitTicksMax, limits.AbortTicks = 1<<30, 1<<30, 1<<30 // what is left locked stays so
 	c.tune.Limits = &limits
 	c.start(c.nodes...)
 	n := c.nodes[0]
-	for i := range 100 {
-		n.put(fmt.Sprintf("a key of some length %03d", i), "")
-	}
 	rev := n.put("z", "")
-	ctx := within(t)
-	_, err := n.kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+	put := func(key string, size int) *pb.RequestOp {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: make([]byte, size)}}}
+	}
+	_, err := n.kv.Txn(within(t), &pb.TxnRequest{Success: []*pb.RequestOp{put("a", 3000), put("z", 1)}})
 	if want := status.Convert(rpctypes.ErrGRPCRequestTooLarge); status.Code(err) != want.Code() || status.Convert(err).Message() != want.Message() {
-		t.Errorf("deleting everything: %v", err)
+		t.Errorf("the transaction: %v", err)
 	}
-	if got := n.put("z", "1"); got != rev+1 {
-		t.Errorf("revision %d after %d", got, rev)
-	}
-	// In parts it is no problem.
-	for _, end := range []string{"a key of some length 050", "\x00"} {
-		if _, err := n.kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte(end)}); err != nil {
-			t.Errorf("deleting up to %q: %v", end, err)
-		}
-	}
-}
-
-// TestTooLargeLease: at level 1, a lease with keys in two regions, and more of them in one than the region takes, is not
-// ended, and nothing of it stays locked; with fewer it is. Of many more the region does not grant the lock, of
-// a few more it refuses the prepare.
-func TestTooLargeLease(t *testing.T) {
-	c := newCluster(t, 1, splitAt("m"), func(c *config.Config) { c.HoldClusterVersion = true })
-	limits := store.LockLimits(100*time.Millisecond, 7*time.Second, time.Second)
-	limits.PrepareBytesMax = 2000
-	limits.LockTicksMax, limits.AbortTicks = 1<<30, 1<<30 // a leaked lock would block the puts below
-	c.tune.Limits = &limits
-	c.start(c.nodes...)
-	n := c.nodes[0]
-	ctx := within(t)
-	leases := pb.NewLeaseClient(n.conn)
-	for id, keys := range map[int64]int{1: 100, 2: 60} {
-		if _, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: 600}); err != nil {
-			t.Fatal(err)
-		}
-		put := func(key string, lease int64) {
-			t.Helper()
-			if _, err := n.kv.Put(ctx, &pb.PutRequest{Key: []byte(key), Lease: lease}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		key := func(i int) string { return fmt.Sprintf("a key of some length %03d", i) }
-		for i := range keys {
-			put(key(i), id)
-		}
-		put("z", id)
-		_, err := leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
-		if want := status.Convert(rpctypes.ErrGRPCRequestTooLarge); status.Code(err) != want.Code() || status.Convert(err).Message() != want.Message() {
-			t.Errorf("the end of %d keys: %v", keys, err)
-		}
-		for i := 20; i < keys; i++ {
-			put(key(i), 0)
-		}
-		put("z", id)
-		if _, err := leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id}); err != nil {
-			t.Errorf("the end of fewer: %v", err)
-		}
-		if n.get(key(0)) != "" || n.get("z") != "" {
-			t.Error("keys are left")
-		}
+	if got := [2]int64{n.put("a", "1"), n.put("z", "1")}; got != [2]int64{rev + 1, rev + 2} {
+		t.Errorf("revisions %d after %d", got, rev)
 	}
 }
 

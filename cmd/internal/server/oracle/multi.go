@@ -102,7 +102,7 @@ func (o *Oracle) Close() {
 
 // ConfigureReplica connects the replicas of regions to the order.
 func (o *Oracle) ConfigureReplica(c *region.Config) {
-	c.Order, c.SharedFsyncActive, c.Abort, c.Level = o.Client, o.SharedFsync, o.Abandon, o.Level
+	c.Order, c.SharedFsync, c.Abort = o.Client, o.SharedFsync, o.Abandon
 	c.Early = o.host
 	if o.single != nil {
 		c.Orderer, c.Meta = o.single.Machine(), o.single.Machine()

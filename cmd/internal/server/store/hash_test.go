@@ -27,10 +27,6 @@ func (s countedHashState) count(fn func(*mvcc.HashRecord) error) func(*mvcc.Hash
 	}
 }
 
-func (s countedHashState) HashSpan(ctx context.Context, span mvcc.Span, from, at, floor mvcc.Revision, fn func(*mvcc.HashRecord) error) (bool, error) {
-	return s.Snapshot.HashSpan(ctx, span, from, at, floor, s.count(fn))
-}
-
 func (s countedHashState) HashSelected(ctx context.Context, selected func([]byte) bool, from mvcc.EventID, at, floor mvcc.Revision, fn func(*mvcc.HashRecord) error) error {
 	return s.Snapshot.HashSelected(ctx, selected, from, at, floor, s.count(fn))
 }

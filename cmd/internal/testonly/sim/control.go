@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"cmp"
+
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
@@ -36,12 +38,12 @@ func (s *store) tickControl() {
 	}
 }
 
-// knows reports whether the cached table, or else the initial cluster, lists another store.
+// knownTable returns the cached member table, or else one of the initial members, as in a node.
+func (s *store) knownTable() *pdpb.Cluster { return cmp.Or(s.table, s.w.founders) }
+
+// knows reports whether the store takes another for a member.
 func (s *store) knows(o *store) bool {
-	if s.table == nil {
-		return o.bootstrap() != nil
-	}
-	_, ok := s.table.Member(o.id)
+	_, ok := s.knownTable().Member(o.id)
 	return ok
 }
 

@@ -33,7 +33,7 @@ func (s *store) pollPins(floor mvcc.Revision) {
 	if s.pins.polling || floor <= s.pins.Allowed() {
 		return
 	}
-	peers := pin.Peers(s.table, s.id)
+	peers := pin.Peers(s.knownTable(), s.id)
 	var reports []pin.Report
 	advance := func() {
 		if s.pins.polling = len(reports) < len(peers); !s.pins.polling {
@@ -77,11 +77,10 @@ func (c *checker) pinsPolled(s *store, reports []pin.Report) {
 	}
 }
 
-// startExport waits for cluster version 2 on all stores, because until then they honour only their own pins.
 func (c *checker) startExport() {
 	w := c.w
 	s := w.anyStore()
-	if !s.up || len(c.exports) >= exportsMax || slices.ContainsFunc(w.stores, func(o *store) bool { return o.table == nil }) {
+	if !s.up || len(c.exports) >= exportsMax {
 		return
 	}
 	x := &export{

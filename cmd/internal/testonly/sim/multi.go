@@ -51,9 +51,9 @@ func (s *store) startOracle(regions *host.Config) (err error) {
 	if !w.cfg.NoPolicies {
 		regions.Replica.Early = s.pd
 	}
-	regions.Replica.SharedFsyncActive = s.pd.SharedFsync
+	regions.Replica.SharedFsync = s.pd.SharedFsync
 	if w.mut.sharedFsync {
-		regions.Replica.SharedFsyncActive = func() bool { return true }
+		regions.Replica.SharedFsync = func() bool { return true }
 	}
 	if w.mut.storeMark {
 		regions.Replica.Mutants.StoreMark = s.client.Mark

@@ -77,6 +77,7 @@ type World struct {
 	regions  []pdpb.Descriptor // by start key, as of the newest cut
 	pd       pdpb.Descriptor   // of pd's own group, likewise
 	table    *pdpb.Cluster     // the newest that any replica has applied; nil before the first raise
+	founders *pdpb.Cluster     // stands for the table on a store that has none yet
 	replicas int               // of a region, given enough stores
 	operator operator
 	ended    map[pdpb.RegionID]*endedRegion
@@ -190,6 +191,10 @@ func (w *World) setUp() error {
 	}
 	for i := range n {
 		w.boot.Stores = append(w.boot.Stores, pdpb.Store{ID: storeID(i), Name: fmt.Sprintf("s%d", i), PeerURLs: urls(i), ClientURLs: urls(i)})
+	}
+	w.founders = &pdpb.Cluster{}
+	for _, s := range w.boot.Stores {
+		w.founders.Members = append(w.founders.Members, pdpb.Member{Store: s})
 	}
 	var splitKeys [][]byte
 	for r, regions := 1, cmp.Or(w.aim.overload, w.cfg.Regions); r < regions && w.aim.splits == 0; r++ { // else they are split off on the way

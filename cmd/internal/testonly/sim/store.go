@@ -123,7 +123,7 @@ func (s *store) start() error {
 	s.openLeases()
 	cfg := host.Config{
 		Replica: region.Config{
-			Store: s.id, Life: s.life, Fatal: s.must, Limits: w.regionLimits(), Mutants: w.mut.region, Level: currentLevel,
+			Store: s.id, Life: s.life, Fatal: s.must, Limits: w.regionLimits(), Mutants: w.mut.region,
 			Recent:    region.NewRecent(4), // no more, so that a seed replays
 			ReadAhead: s.readAhead(),
 			Tallies:   region.NewTallies(region.TallyOptions{Regions: 3, Worth: 1, BucketKeys: 1, BucketsMax: 3}),
