@@ -1,6 +1,7 @@
 package region
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 
@@ -10,84 +11,82 @@ import (
 	"braid/region/regionpb"
 )
 
-// applied follows a batch that has become visible: the overlay gives up what is in the engine
-// now, clients are answered, readers woken.
-func (r *Replica) applied(h raftstore.Handle) {
-	r.ov.prune(r.pos.Index)
-	r.v = max(r.v, r.pos.Revision)
-	r.through = max(r.through, r.pos.Cut)
-	r.raiseFence(r.pos.Fence)
-	// Other entries took their places, or a later leader's log lacks them: they were certainly not executed (E6).
-	for _, p := range append(r.inflight.below(r.pos.Index+1), r.inflight.superseded(r.pos.Term)...) {
-		r.answerAll(p, regionpb.NotLeader)
+// applied follows a batch that has become visible. It tells the leader, the observer, readers and clients, in that order.
+func (a *applier) applied(h raftstore.Handle) {
+	lost := a.listener.batchVisible(a.pos.Index, a.pos.Term)
+	a.mark.Rev = max(a.mark.Rev, a.pos.Revision)
+	a.mark.Cut = max(a.mark.Cut, a.pos.Cut)
+	a.raiseFence(a.pos.Fence)
+	for _, p := range lost {
+		a.answerAll(p, regionpb.NotLeader) // certainly not executed (E6)
 	}
-	if f := r.cfg.Observer.Events; f != nil {
-		f(r.events, r.v)
-		r.events = nil
+	if f := a.cfg.Observer.Events; f != nil {
+		f(a.events, a.mark.Rev)
+		a.events = nil
 	}
-	if f := r.cfg.Observer.LeasesSplit; f != nil && r.born != nil {
-		f(r.born.Descriptor.Span)
+	if f := a.cfg.Observer.LeasesSplit; f != nil && a.born != nil {
+		f(a.born.Descriptor.Span)
 	}
-	if len(r.leaseChanges) > 0 {
-		r.cfg.Observer.Leases(r.leaseChanges)
-		r.leaseChanges = r.leaseChanges[:0]
+	if len(a.leaseChanges) > 0 {
+		a.cfg.Observer.Leases(a.leaseChanges)
+		a.leaseChanges = a.leaseChanges[:0]
 	}
-	if born := r.born; born != nil {
-		r.born = nil
-		r.resetCounts()
-		if f := r.cfg.Observer.Split; f != nil {
+	if born := a.born; born != nil {
+		a.born = nil
+		a.resetCounts()
+		if f := a.cfg.Observer.Split; f != nil {
 			f(born)
 		}
 	}
-	r.publishApplied()
-	if f := r.cfg.Observer.Position; f != nil {
-		f(&r.pos)
+	a.publishApplied()
+	if f := a.cfg.Observer.Position; f != nil {
+		f(&a.pos)
 	}
-	if r.entryEffects() > effectsKeptMax {
-		r.entry = regionpb.Entry{}
+	if a.entryEffects() > effectsKeptMax {
+		a.entry = regionpb.Entry{}
 	}
-	if a := r.replies; a != nil {
-		r.replies = nil
+	if replies := a.replies; replies != nil {
+		a.replies = nil
 		if h != nil {
-			h.Later(a)
+			h.Later(replies)
 		} else {
-			a.Run()
+			replies.Run()
 		}
 	}
 }
 
-// reply leaves an answer until what was applied is visible.
-func (r *Replica) reply(a answer) {
-	if r.replies == nil {
-		r.replies = answersPool.Get().(*answers)
+// reply queues a response, which is sent once the batch is visible.
+func (a *applier) reply(x answer) {
+	if a.replies == nil {
+		a.replies = answersPool.Get().(*answers)
 	}
-	*r.replies = append(*r.replies, a)
+	*a.replies = append(*a.replies, x)
 }
 
 // effectsKeptMax is how many effects the entry that apply reuses may keep room for.
 const effectsKeptMax = 16 << 10
 
-func (r *Replica) entryEffects() (n int) {
-	for i := range r.entry.Commands {
-		n += cap(r.entry.Commands[i].Effects)
+func (a *applier) entryEffects() (n int) {
+	for i := range a.entry.Commands {
+		n += cap(a.entry.Commands[i].Effects)
 	}
 	return n
 }
 
 // writePosition puts the position into batch and commits it.
-func (r *Replica) writePosition(batch mvcc.Batch) error {
+func (a *applier) writePosition(batch mvcc.Batch) error {
 	// During a sweep the orderer is one item ahead of the position.
-	if r.in.own && r.sweep == nil && r.cfg.Meta != nil && !r.cfg.Mutants.PositionNoMeta {
-		r.pos.Meta = r.cfg.Meta.AppendState(nil)
+	if a.in.own && a.sweep == nil && a.cfg.Meta != nil && !a.cfg.Mutants.PositionNoMeta {
+		a.pos.Meta = a.cfg.Meta.AppendState(nil)
 	}
-	r.posBytes = r.pos.Append(r.posBytes[:0])
-	if err := batch.SetPosition(uint64(r.id), r.posBytes); err != nil {
+	a.posBytes = a.pos.Append(a.posBytes[:0])
+	if err := batch.SetPosition(uint64(a.id), a.posBytes); err != nil {
 		return fmt.Errorf("writing the position: %w", err)
 	}
 	if err := batch.Commit(); err != nil {
 		return fmt.Errorf("applying: %w", err)
 	}
-	r.ev.recent.publish()
+	a.recent.publish()
 	return nil
 }
 
@@ -101,131 +100,125 @@ func resolves(entries []entryInfo) bool {
 }
 
 // applyItem numbers the entries of an item and puts their effects into the batch (O3).
-func (r *Replica) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item, entries []entryInfo) error {
-	clear(r.creates)
-	if resolves(entries) && r.creates == nil {
-		r.creates = map[string]mvcc.Revision{}
+func (a *applier) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item, entries []entryInfo) error {
+	clear(a.creates)
+	if resolves(entries) && a.creates == nil {
+		a.creates = map[string]mvcc.Revision{}
 	}
 	track := resolves(entries)
 	rev := it.Base
-	if r.cfg.Observer.Events != nil {
-		r.events = slices.Grow(r.events, int(min(it.Count, effectsKeptMax))) // most commands have one event; an import may have none
+	if a.cfg.Observer.Events != nil {
+		a.events = slices.Grow(a.events, int(min(it.Count, effectsKeptMax))) // most commands have one event; an import may have none
 	}
-	if r.cfg.Mutants.DecisionsFirst {
-		if _, err := r.applyDecisions(batch, it); err != nil {
+	if a.cfg.Mutants.DecisionsFirst {
+		if err := a.applyDecisions(batch, it); err != nil {
 			return err
 		}
 	}
 	for i := range entries {
 		info := &entries[i]
-		p, passed := r.inflight.take(info.index)
+		p, passed := a.listener.takeProposal(info.index)
 		for _, q := range passed {
-			r.answerAll(q, regionpb.NotLeader)
+			a.answerAll(q, regionpb.NotLeader)
 		}
 		if p != nil && p.term != info.term {
-			r.answerAll(p, regionpb.NotLeader)
+			a.answerAll(p, regionpb.NotLeader)
 			p = nil
 		}
 		if info.silent {
 			continue
 		}
 		if info.peers != nil {
-			if err := r.applyPeers(info); err != nil {
+			if err := a.applyPeers(info); err != nil {
 				return err
 			}
-			if f := r.cfg.Observer.Reconfigured; f != nil {
+			if f := a.cfg.Observer.Reconfigured; f != nil {
 				f(info.index, it)
 			}
 			continue
 		}
-		data, err := r.payload(h, info)
+		data, err := a.payload(h, info)
 		if err != nil {
 			return err
 		}
 		if info.meta {
-			if err := r.applyMeta(info, data, p); err != nil {
+			if err := a.applyMeta(info, data, p); err != nil {
 				return err
 			}
 			continue
 		}
-		if err := regionpb.DecodeEntry(data, &r.entry); err != nil {
+		if err := regionpb.DecodeEntry(data, &a.entry); err != nil {
 			return fmt.Errorf("entry %d: %w", info.index, err)
 		}
-		void := info.void || (info.fence < it.Fence && !r.cfg.Mutants.NoFence)
-		if f := r.cfg.Observer.Applied; f != nil {
-			f(info.index, info.term, it, &r.entry, rev, void)
+		void := info.void || (info.fence < it.Fence && !a.cfg.Mutants.NoFence)
+		if f := a.cfg.Observer.Applied; f != nil {
+			f(info.index, info.term, it, &a.entry, rev, void)
 		}
-		r.mu.Lock()
 		if void {
-			r.mu.stats.Void += uint64(len(r.entry.Commands))
-		} else {
-			r.mu.stats.Applied += uint64(len(r.entry.Commands))
-		}
-		r.mu.Unlock()
-		if void {
+			a.counters.void += uint64(len(a.entry.Commands))
 			if p != nil {
-				r.answerAll(p, regionpb.VoidByFence)
+				a.answerAll(p, regionpb.VoidByFence)
 			}
 			continue
 		}
-		if m := r.entry.Import; m != nil {
-			if err := r.applyImport(batch, m, rev); err != nil {
+		a.counters.applied += uint64(len(a.entry.Commands))
+		if m := a.entry.Import; m != nil {
+			if err := a.applyImport(batch, m, rev); err != nil {
 				return err
 			}
 			if rev += mvcc.Revision(m.Count); p != nil {
-				r.reply(p.cmds[0].settle(rev))
+				a.reply(p.cmds[0].settle(rev))
 			}
-			r.entry.Import = nil
+			a.entry.Import = nil
 			continue
 		}
-		if err := r.applyPrepares(&r.entry, p); err != nil {
+		if err := a.applyPrepares(&a.entry, p); err != nil {
 			return err
 		}
-		if s := r.entry.Split; s != nil {
-			if err := r.applySplit(batch, it, info.index, info.term, s); err != nil {
+		if s := a.entry.Split; s != nil {
+			if err := a.applySplit(batch, it, info.index, info.term, s); err != nil {
 				return err
 			}
 			if p != nil {
-				r.reply(answer{split: p.split})
+				a.reply(answer{split: p.split})
 			}
 		}
-		if p != nil && len(p.cmds) != len(r.entry.Commands) {
-			return fmt.Errorf("%w: entry %d has %d commands, %d were proposed", ErrDiverged, info.index, len(r.entry.Commands), len(p.cmds))
+		if p != nil && len(p.cmds) != len(a.entry.Commands) {
+			return fmt.Errorf("%w: entry %d has %d commands, %d were proposed", ErrDiverged, info.index, len(a.entry.Commands), len(p.cmds))
 		}
-		for c := range r.entry.Commands {
+		for c := range a.entry.Commands {
 			if p != nil {
-				r.reply(p.cmds[c].settle(rev))
+				a.reply(p.cmds[c].settle(rev))
 			}
-			if err := r.putRecords(batch, r.entry.Commands[c].Records); err != nil {
+			if err := a.putRecords(batch, a.entry.Commands[c].Records); err != nil {
 				return err
 			}
-			effects := r.entry.Commands[c].Effects
+			effects := a.entry.Commands[c].Effects
 			if len(effects) == 0 {
 				continue
 			}
 			rev++
-			if err := r.putEffects(batch, effects, nil, rev, track); err != nil {
+			if err := a.putEffects(batch, effects, nil, rev, track); err != nil {
 				return err
 			}
 		}
 	}
-	r.count(func(s *Stats) { s.Writes += uint64(rev - it.Base) })
+	a.counters.writes += uint64(rev - it.Base)
 	if rev != it.Base+mvcc.Revision(it.Count) {
 		return fmt.Errorf("%w: item %d gives %d revisions, its entries took %d", ErrDiverged, it.N, it.Count, rev-it.Base)
 	}
-	if r.cfg.Mutants.DecisionsFirst {
+	if a.cfg.Mutants.DecisionsFirst {
 		return nil
 	}
-	_, err := r.applyDecisions(batch, it)
-	return err
+	return a.applyDecisions(batch, it)
 }
 
-// putEffects writes one command's effects as the events of rev. subs are their places among these
-// events, nil when they are all of them in order (R1).
-func (r *Replica) putEffects(batch mvcc.Batch, effects []regionpb.Effect, subs []int64, rev mvcc.Revision, track bool) error {
+// putEffects writes one command's effects as the events of rev. subs are their positions among the revision's
+// events, or nil if the revision has no others (R1). With track, it remembers create revisions for resolveCreate.
+func (a *applier) putEffects(batch mvcc.Batch, effects []regionpb.Effect, subs []int64, rev mvcc.Revision, track bool) error {
 	var lastOf map[string]int
-	if r.cfg.Observer.Events != nil {
-		r.events = slices.Grow(r.events, len(effects))
+	if a.cfg.Observer.Events != nil {
+		a.events = slices.Grow(a.events, len(effects))
 		lastOf = lastEffects(effects)
 	}
 	for i := range effects {
@@ -245,32 +238,32 @@ func (r *Replica) putEffects(batch mvcc.Batch, effects []regionpb.Effect, subs [
 			case regionpb.CreateKnown:
 				v.Create = f.Create
 			case regionpb.CreateResolve:
-				create, err := r.resolveCreate(f)
+				create, err := a.resolveCreate(f)
 				if err != nil {
 					return err
 				}
 				v.Create = create
 			}
 			if track {
-				r.creates[string(f.Key)] = v.Create
+				a.creates[string(f.Key)] = v.Create
 			}
 		}
 		if err := batch.Put(&v); err != nil {
 			return fmt.Errorf("applying revision %d: %w", rev, err)
 		}
-		r.counts.Apply(&v)
+		a.counts.Apply(&v)
 		if f.Delete && f.Detach != 0 {
-			r.ev.recent.forget(f.Key) // many end with their leases, and few come again
+			a.recent.forget(f.Key) // keys that end with their leases are seldom written again
 		} else {
-			r.ev.recent.stage(&v)
+			a.recent.stage(&v)
 		}
 		if f.Detach != 0 {
 			if err := batch.Detach(f.Detach, f.Key); err != nil {
 				return fmt.Errorf("applying revision %d: %w", rev, err)
 			}
 		}
-		if r.cfg.Observer.Events != nil && (lastOf == nil || lastOf[string(f.Key)] == i) {
-			r.events = append(r.events, v)
+		if a.cfg.Observer.Events != nil && (lastOf == nil || lastOf[string(f.Key)] == i) {
+			a.events = append(a.events, v)
 		}
 	}
 	return nil
@@ -293,11 +286,11 @@ func lastEffects(effects []regionpb.Effect) map[string]int {
 
 // resolveCreate finds the create revision of a key whose creator was pending at evaluation: it is
 // the newest version's, in this item or in the engine (C8).
-func (r *Replica) resolveCreate(f *regionpb.Effect) (mvcc.Revision, error) {
-	if c, ok := r.creates[string(f.Key)]; ok {
+func (a *applier) resolveCreate(f *regionpb.Effect) (mvcc.Revision, error) {
+	if c, ok := a.creates[string(f.Key)]; ok {
 		return c, nil
 	}
-	v, ok, err := mvcc.Head(r.cfg.Engine, f.Key, mvcc.Latest)
+	v, ok, err := mvcc.Head(a.cfg.Engine, f.Key, mvcc.Latest)
 	if err != nil {
 		return 0, fmt.Errorf("resolving a create revision: %w", err)
 	}
@@ -308,7 +301,7 @@ func (r *Replica) resolveCreate(f *regionpb.Effect) (mvcc.Revision, error) {
 }
 
 // payload returns an entry's payload, from the log if the window did not keep it.
-func (r *Replica) payload(h raftstore.Handle, info *entryInfo) ([]byte, error) {
+func (a *applier) payload(h raftstore.Handle, info *entryInfo) ([]byte, error) {
 	if info.data != nil {
 		return info.data, nil
 	}
@@ -325,18 +318,49 @@ func (r *Replica) payload(h raftstore.Handle, info *entryInfo) ([]byte, error) {
 	return entries[0].GetData(), nil
 }
 
-func (r *Replica) answerAll(p *proposal, code regionpb.Code) {
+func (a *applier) answerAll(p *proposal, code regionpb.Code) {
 	err := regionpb.ErrorOf(code)
 	for _, c := range p.cmds {
-		r.reply(answer{cmd: c, err: err})
+		a.reply(answer{cmd: c, err: err})
 	}
 	for _, d := range p.prepares {
-		r.reply(answer{prepare: d.reply, err: err})
+		a.reply(answer{prepare: d.reply, err: err})
 	}
 	if p.meta != nil {
-		r.reply(answer{meta: p.meta, err: err})
+		a.reply(answer{meta: p.meta, err: err})
 	}
 	if p.split != nil {
-		r.reply(answer{split: p.split, err: err})
+		a.reply(answer{split: p.split, err: err})
 	}
+}
+
+// putRecords writes changes of lease records and registrations.
+func (a *applier) putRecords(batch mvcc.Batch, list []regionpb.RecordEffect) error {
+	for i := range list {
+		x := &list[i]
+		value := x.Value
+		if len(value) == 0 {
+			value = nil
+		}
+		if err := batch.SetRecord(x.Key, value); err != nil {
+			return fmt.Errorf("applying record %v: %w", x.Key, err)
+		}
+		if x.Key.Kind != mvcc.RecordLease {
+			continue
+		}
+		change := LeaseChange{ID: x.Key.ID}
+		if value != nil {
+			rec, err := regionpb.DecodeLeaseRecord(bytes.Clone(value))
+			if err != nil {
+				return fmt.Errorf("applying record %v: %w", x.Key, err)
+			}
+			change.Record = rec
+		}
+		a.listener.leaseApplied(change.ID, change.Record)
+		if a.cfg.Observer.Leases == nil {
+			continue
+		}
+		a.leaseChanges = append(a.leaseChanges, change)
+	}
+	return nil
 }

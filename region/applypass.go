@@ -9,14 +9,14 @@ import (
 )
 
 // apply writes what has its number into the engine: items in order, each whole, several to a batch. It returns true
-// when it stopped at its budget rather than for want of items. What would take long is left to be applied beside the
-// group, where h is nil (detach.go).
-func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
-	if r.sweep.running() {
+// when it stopped at its budget rather than for want of items. What would take long is left to a task outside the
+// worker, where h is nil (detach.go).
+func (a *applier) apply(h raftstore.Handle) (again bool, err error) {
+	if a.sweep.running() {
 		return false, nil
 	}
-	startIndex, startItem := r.in.Index(), r.in.Item()
-	p := applyPass{r: r, h: h, stalled: h != nil && r.stalled()}
+	startIndex, startItem := a.in.Index(), a.in.Item()
+	p := applyPass{a: a, h: h, stalled: h != nil && a.stalled()}
 	defer func() {
 		closeErr := p.close()
 		if err == nil {
@@ -30,8 +30,8 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 	if err != nil || state == passDetached {
 		return false, err
 	}
-	if r.in.Index() == startIndex && r.in.Item() == startItem {
-		return r.sweep != nil, nil
+	if a.in.Index() == startIndex && a.in.Item() == startItem {
+		return a.sweep != nil, nil
 	}
 	err = p.commit()
 	if err != nil {
@@ -42,8 +42,8 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 
 // applyPass is one call of apply, which fills one batch.
 type applyPass struct {
-	r       *Replica
-	h       raftstore.Handle // nil beside the group
+	a       *applier
+	h       raftstore.Handle // nil outside the worker
 	stalled bool             // the engine would block the group's worker
 
 	batch mvcc.Batch // nil until the first item
@@ -58,26 +58,26 @@ const (
 	passContinues  passState = iota
 	passLacksItems           // everything that has a number is in the batch
 	passYields               // the next item needs a batch of its own
-	passDetached             // the next item is applied beside the group
+	passDetached             // the next item is applied outside the worker
 )
 
 // step adds the next item to the batch, if it belongs there.
 func (p *applyPass) step() (passState, error) {
-	r := p.r
-	r.in.silentAhead()
+	a := p.a
+	a.in.silentAhead()
 	state, err := p.orderOwnEntry()
 	if err != nil || state != passContinues {
 		return state, err
 	}
-	err = r.reloadSeals(p.h)
+	err = a.reloadSeals(p.h)
 	if err != nil {
 		return passYields, err
 	}
-	item, entries, err := r.in.Next()
+	item, entries, err := a.in.Next()
 	if err != nil || item == nil {
 		return passLacksItems, err
 	}
-	size := r.sizeOf(item, entries)
+	size := a.sizeOf(item, entries)
 	state, err = p.admit(item, entries, size)
 	if err != nil || state != passContinues {
 		return state, err
@@ -93,43 +93,43 @@ func (p *applyPass) step() (passState, error) {
 // entry is certain to be applied next. The orderer's state is written with the position and its mark is shown to
 // readers, so it must never be ahead of what is applied (D1, I4).
 func (p *applyPass) orderOwnEntry() (passState, error) {
-	r := p.r
-	e := r.nextOwn()
+	a := p.a
+	e := a.nextOwn()
 	if e == nil {
 		return passContinues, nil
 	}
-	entries := r.in.window[r.in.head : r.in.head+1]
+	entries := a.in.window[a.in.head : a.in.head+1]
 	switch {
 	case p.full(entries, e.size), e.bulk && p.batch != nil:
 		return passYields, nil
 	case p.batch == nil && p.wouldBlock(entries, e.size):
-		return passDetached, r.detachApply(p.h, entries)
+		return passDetached, a.detachApply(p.h, entries)
 	}
-	return passContinues, r.orderOwn(e)
+	return passContinues, a.orderOwn(e)
 }
 
 // admit decides whether an item joins the batch. One with bulk changes begins a sweep first, and a slow one is detached.
 func (p *applyPass) admit(item *pdpb.Item, entries []entryInfo, size int) (passState, error) {
-	r := p.r
+	a := p.a
 	if p.full(entries, size) {
 		return passYields, nil
 	}
-	if r.sweep == nil {
-		sweep, commits, err := r.bulkCommits(p.h, item, entries)
+	if a.sweep == nil {
+		sweep, commits, err := a.bulkCommits(p.h, item, entries)
 		if err != nil {
 			return passYields, err
 		}
 		if sweep != nil && p.batch == nil {
-			r.beginSweep(sweep, item, commits)
+			a.beginSweep(sweep, item, commits)
 		}
 		if sweep != nil {
 			return passYields, nil
 		}
 	}
 	// orderOwnEntry has decided that already for a group's own entry, unless a sweep came between.
-	undecided := !r.in.own || r.sweep != nil
+	undecided := !a.in.own || a.sweep != nil
 	if p.batch == nil && undecided && p.wouldBlock(entries, size) {
-		return passDetached, r.detachApply(p.h, entries)
+		return passDetached, a.detachApply(p.h, entries)
 	}
 	return passContinues, nil
 }
@@ -137,49 +137,49 @@ func (p *applyPass) admit(item *pdpb.Item, entries []entryInfo, size int) (passS
 // full reports whether entries belong into another batch. One that reads create revisions from the engine, or splits
 // the region, needs what this batch holds to be visible first.
 func (p *applyPass) full(entries []entryInfo, size int) bool {
-	if p.bytes >= p.r.lim.ApplyBytesMax {
+	if p.bytes >= p.a.lim.ApplyBytesMax {
 		return true
 	}
-	return p.batch != nil && (resolves(entries) || splits(entries) || p.r.leave(p.h, entries, size))
+	return p.batch != nil && (resolves(entries) || splits(entries) || p.a.mustLeave(p.h, entries, size))
 }
 
 // wouldBlock reports whether applying entries would keep the group's worker from its heartbeats.
 func (p *applyPass) wouldBlock(entries []entryInfo, size int) bool {
-	return p.stalled || p.r.leave(p.h, entries, size)
+	return p.stalled || p.a.mustLeave(p.h, entries, size)
 }
 
 // add puts an item into the batch, and advances the position past it.
 func (p *applyPass) add(item *pdpb.Item, entries []entryInfo, size int) error {
-	r := p.r
+	a := p.a
 	p.open()
-	if !r.in.own {
-		r.pos.Meta = nil // only a group that orders its own entries keeps the orderer's state (V3)
+	if !a.in.own {
+		a.pos.Meta = nil // only a group that orders its own entries keeps the orderer's state (V3)
 	}
-	err := r.applyItem(p.h, p.batch, item, entries)
+	err := a.applyItem(p.h, p.batch, item, entries)
 	if err != nil {
 		return err
 	}
 	p.bytes += size
-	r.in.Applied(item)
-	r.locks.ended++ // a slow worker has yet to count the ticks for which these entries were in flight
-	r.pos.Item, r.pos.Cut, r.pos.Cum = item.N, item.Cut, item.Cum
-	r.pos.Upto, r.pos.UptoTerm = item.Upto, item.UptoTerm
-	r.pos.Revision = max(r.pos.Revision, item.Last())
-	r.pos.Fence = max(r.pos.Fence, item.Fence)
+	a.in.Applied(item)
+	a.listener.itemApplied()
+	a.pos.Item, a.pos.Cut, a.pos.Cum = item.N, item.Cut, item.Cum
+	a.pos.Upto, a.pos.UptoTerm = item.Upto, item.UptoTerm
+	a.pos.Revision = max(a.pos.Revision, item.Last())
+	a.pos.Fence = max(a.pos.Fence, item.Fence)
 	return nil
 }
 
 // afterItem ends the batch after an item that changes what the replica is.
 func (p *applyPass) afterItem() passState {
-	r := p.r
+	a := p.a
 	switch {
-	case r.sweep != nil:
-		r.sweep.reportEmptied(r.cfg.Observer.Emptied)
-		r.sweep, r.pos.Sweep = nil, nil
+	case a.sweep != nil:
+		a.sweep.reportEmptied(a.cfg.Observer.Emptied)
+		a.sweep, a.pos.Sweep = nil, nil
 		p.swept = true
-	case r.in.own && r.converted():
-		r.convert()
-	case r.born != nil:
+	case a.in.own && a.converted():
+		a.convert()
+	case a.born != nil:
 		// After a split, the next revisions say nothing of the keys that are now the other region's.
 	default:
 		return passContinues
@@ -189,26 +189,26 @@ func (p *applyPass) afterItem() passState {
 
 // commit makes the batch and the position visible together, and then tells those who wait.
 func (p *applyPass) commit() error {
-	r := p.r
-	r.pos.Index, r.pos.Term, r.pos.Sealed = r.in.index, r.in.term, r.in.sealed
+	a := p.a
+	a.pos.Index, a.pos.Term, a.pos.Sealed = a.in.index, a.in.term, a.in.sealed
 	p.open() // entries that need no item advance the position too
-	err := r.writePosition(p.batch)
+	err := a.writePosition(p.batch)
 	if err != nil {
 		return err
 	}
-	swept := p.swept || r.unannounced
-	r.unannounced = false
-	if swept && r.cfg.Observer.Swept != nil && !r.cfg.Mutants.SweepUnannounced {
-		r.events = nil
-		r.cfg.Observer.Swept(&r.pos)
+	swept := p.swept || a.unannounced
+	a.unannounced = false
+	if swept && a.cfg.Observer.Swept != nil && !a.cfg.Mutants.SweepUnannounced {
+		a.events = nil
+		a.cfg.Observer.Swept(&a.pos)
 	}
-	r.applied(p.h)
+	a.applied(p.h)
 	return nil
 }
 
 func (p *applyPass) open() {
 	if p.batch == nil {
-		p.batch = p.r.cfg.Engine.NewBatch()
+		p.batch = p.a.cfg.Engine.NewBatch()
 	}
 }
 

@@ -28,63 +28,60 @@ func HoldsMachine(p *Position) bool {
 	return p.Descriptor.ID == raftid.FirstRegion && (p.Item == 0 || len(p.Meta) > 0)
 }
 
-func (r *Replica) convertible() (Convertible, bool) {
-	c, ok := r.cfg.Meta.(Convertible)
-	return c, ok && r.cfg.Order != nil
+func (a *applier) convertible() (Convertible, bool) {
+	c, ok := a.cfg.Meta.(Convertible)
+	return c, ok && a.cfg.Order != nil
 }
 
-func (r *Replica) converted() bool {
-	c, ok := r.convertible()
+func (a *applier) converted() bool {
+	c, ok := a.convertible()
 	return ok && c.Converted()
 }
 
 // loadMachine finds out who orders the entries after p.
-func (r *Replica) loadMachine(p *Position) error {
-	if c, ok := r.convertible(); ok && !HoldsMachine(p) && !r.cfg.Mutants.PositionNoMeta {
+func (a *applier) loadMachine(p *Position) error {
+	if c, ok := a.convertible(); ok && !HoldsMachine(p) && !a.cfg.Mutants.PositionNoMeta {
 		c.SkipConversion()
-		r.in.own = false
+		a.in.own = false
 		return nil
 	}
-	if r.cfg.Meta != nil {
-		if err := r.cfg.Meta.LoadState(p.Meta, p); err != nil {
-			return fmt.Errorf("region %d: state of the placement machine: %w", r.id, err)
+	if a.cfg.Meta != nil {
+		if err := a.cfg.Meta.LoadState(p.Meta, p); err != nil {
+			return fmt.Errorf("region %d: state of the placement machine: %w", a.id, err)
 		}
 	}
-	r.in.own = r.cfg.Orderer != nil && !r.converted()
+	a.in.own = a.cfg.Orderer != nil && !a.converted()
 	return nil
 }
 
 // convert follows the item of the conversion.
-func (r *Replica) convert() {
-	r.in.own = false
-	r.sealed = max(r.sealed, r.in.sealed)
-	r.floor = max(r.floor, r.cfg.Orderer.Mark().Floor)
-	r.pos.Meta = r.cfg.Meta.AppendState(nil)
-	if r.cfg.Mutants.DropSeed {
-		r.pos.Meta = nil
+func (a *applier) convert() {
+	a.in.own = false
+	a.listener.orderHandedOver(a.in.sealed)
+	a.mark.Floor = max(a.mark.Floor, a.cfg.Orderer.Mark().Floor)
+	a.pos.Meta = a.cfg.Meta.AppendState(nil)
+	if a.cfg.Mutants.DropSeed {
+		a.pos.Meta = nil
 	}
-	r.stood = true // later entries may be committed already, and pd has had no report
+	a.reportDue = true // later entries may be committed already, and pd has had no report
 }
 
 // applyMeta applies a command of the placement machine; p is nil unless it was proposed here. After the conversion
 // it has no effect, and its sender turns to pd.
-func (r *Replica) applyMeta(info *entryInfo, data []byte, p *proposal) error {
+func (a *applier) applyMeta(info *entryInfo, data []byte, p *proposal) error {
 	switch {
-	case r.cfg.Meta != nil && (r.in.own || r.cfg.Mutants.LateCommands):
+	case a.cfg.Meta != nil && (a.in.own || a.cfg.Mutants.LateCommands):
 		payload, _ := regionpb.DecodeMeta(data)
-		r.cfg.Meta.ApplyMeta(info.index, info.term, payload)
+		a.cfg.Meta.ApplyMeta(info.index, info.term, payload)
 		if p != nil {
-			r.reply(answer{meta: p.meta})
+			a.reply(answer{meta: p.meta})
 		}
-	case r.in.own || r.id != raftid.FirstRegion:
+	case a.in.own || a.id != raftid.FirstRegion:
 		return fmt.Errorf("%w: entry %d is of a single-group store", ErrDiverged, info.index)
 	case p != nil:
-		r.answerAll(p, regionpb.NotLeader)
+		a.answerAll(p, regionpb.NotLeader)
 	}
 	return nil
 }
 
 var _ raftstore.CommitMachine = (*Replica)(nil)
-
-// NeedsCommit implements raftstore.CommitMachine: until pd orders, only Raft tells followers what to apply.
-func (r *Replica) NeedsCommit() bool { return r.needsCommit.Load() }

@@ -9,15 +9,23 @@ import (
 // outside the worker (raftstore.Handle.Detach), and so is any item while the engine blocks writers. The group does not
 // call the replica meanwhile, so the detached function owns all that the worker owned.
 
-// stalled says that whoever writes into the engine may have to wait.
-func (r *Replica) stalled() bool { return r.cfg.Stalled != nil && r.cfg.Stalled() }
+func (a *applier) hasTask() bool { return a.task != nil }
 
-// leave says that an item may take too long to be applied in a turn.
-func (r *Replica) leave(h raftstore.Handle, entries []entryInfo, size int) bool {
+// takeTask returns what this turn has left to be done outside the worker, or nil.
+func (a *applier) takeTask() (task func() error) {
+	task, a.task = a.task, nil
+	return task
+}
+
+// stalled reports whether a write to the engine may block.
+func (a *applier) stalled() bool { return a.cfg.Stalled != nil && a.cfg.Stalled() }
+
+// mustLeave reports whether an item cannot be applied where apply is running: in the worker because it may take too long,
+// and in a task, where h is nil, because its entries would have to be read from the log.
+func (a *applier) mustLeave(h raftstore.Handle, entries []entryInfo, size int) bool {
 	if h != nil {
-		return size > r.lim.TurnBytesMax || splits(entries) // which may have to look at very many leases
+		return size > a.lim.TurnBytesMax || splits(entries) // a split may have to look at very many leases
 	}
-	// Beside the group there is time, but the log cannot be read.
 	for i := range entries {
 		if e := &entries[i]; e.data == nil && !e.silent {
 			return true
@@ -27,46 +35,34 @@ func (r *Replica) leave(h raftstore.Handle, entries []entryInfo, size int) bool 
 }
 
 // sizeOf is how much an item applies, in bytes.
-func (r *Replica) sizeOf(it *pdpb.Item, entries []entryInfo) (size int) {
+func (a *applier) sizeOf(it *pdpb.Item, entries []entryInfo) (size int) {
 	for i := range entries {
 		size += entries[i].size
 	}
 	for i := range it.Decisions {
-		if j, ok := r.prepared(it.Decisions[i].Attempt); ok {
-			size += len(r.pos.Prepared[j].Encoded())
+		if j, ok := a.prepared(it.Decisions[i].Attempt); ok {
+			size += len(a.pos.Prepared[j].Encoded())
 		}
 	}
 	return size
 }
 
-// detachApply leaves what can be applied to be applied beside the group: an item of these entries,
-// and what follows it as far as its payloads are at hand.
-func (r *Replica) detachApply(h raftstore.Handle, entries []entryInfo) error {
+// detachApply leaves a task that applies the item of these entries, and the following ones whose payloads are in memory.
+func (a *applier) detachApply(h raftstore.Handle, entries []entryInfo) error {
 	for i := range entries {
 		info := &entries[i]
 		if info.silent {
 			continue
 		}
-		data, err := r.payload(h, info)
+		data, err := a.payload(h, info)
 		if err != nil {
 			return err
 		}
-		r.in.keep(info, data)
+		a.in.keep(info, data)
 	}
-	r.detach = func() {
-		if _, err := r.apply(nil); err != nil {
-			r.fail(err)
-		}
+	a.task = func() error {
+		_, err := a.apply(nil)
+		return err
 	}
 	return nil
-}
-
-// giveBack leaves floors to the call of Work that comes when what was detached has ended.
-func (r *Replica) giveBack(floors []*floorRequest) {
-	if len(floors) == 0 {
-		return
-	}
-	r.mu.Lock()
-	r.mu.floors = append(floors, r.mu.floors...)
-	r.mu.Unlock()
 }

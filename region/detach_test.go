@@ -85,8 +85,8 @@ func TestLongCommandIsRefused(t *testing.T) {
 	if del.n != 1 || !errors.Is(del.err, regionpb.ErrorOf(regionpb.Large)) || l.log.LastIndex() != last {
 		t.Fatalf("%d responses: %v, %v; the log went from %d to %d", del.n, del.resp, del.err, last, l.log.LastIndex())
 	}
-	if l.r.ov.len() != 0 || len(l.r.ov.log) != 0 {
-		t.Fatalf("the overlay holds %d keys, %d writes to undo", l.r.ov.len(), len(l.r.ov.log))
+	if l.r.leader.ov.len() != 0 || len(l.r.leader.ov.log) != 0 {
+		t.Fatalf("the overlay holds %d keys, %d writes to undo", l.r.leader.ov.len(), len(l.r.leader.ov.log))
 	}
 	get := l.write(&pb.TxnRequest{Success: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: []byte("k000")})}})
 	l.settle()
@@ -138,13 +138,13 @@ func TestLongCommandsMemoryIsGivenBack(t *testing.T) {
 	if del.n != 1 || del.err != nil || del.deleted().Deleted != n {
 		t.Fatalf("%d answers: %v", del.n, del.err)
 	}
-	if c := cap(l.r.ov.log); c > undoKeptMax {
+	if c := cap(l.r.leader.ov.log); c > undoKeptMax {
 		t.Errorf("the overlay keeps room for %d writes", c)
 	}
-	if c := l.r.entryEffects(); c > effectsKeptMax {
+	if c := l.r.applier.entryEffects(); c > effectsKeptMax {
 		t.Errorf("apply keeps room for %d effects", c)
 	}
-	if c := cap(l.r.ev.found); c > foundKeptMax {
+	if c := cap(l.r.leader.ev.found); c > foundKeptMax {
 		t.Errorf("evaluation keeps room for %d keys", c)
 	}
 }
@@ -202,9 +202,9 @@ func TestFloorInAStalledEngine(t *testing.T) {
 	stalled, l.park = true, true
 	rev := l.r.CompleteThrough()
 	q := &floorRequest{rev: rev, done: make(chan mvcc.Revision, 1)}
-	l.r.mu.Lock()
-	l.r.mu.floors = append(l.r.mu.floors, q)
-	l.r.mu.Unlock()
+	l.r.mailbox.mu.Lock()
+	l.r.mailbox.mu.floors = append(l.r.mailbox.mu.floors, q)
+	l.r.mailbox.mu.Unlock()
 	l.work()
 	if l.parked == nil || len(q.done) != 0 {
 		t.Fatalf("parked %v, %d answers while the engine stands still", l.parked != nil, len(q.done))

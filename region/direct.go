@@ -73,14 +73,14 @@ func (d *directPrepare) lockSpans(part *regionpb.DirectPart) []regionpb.LockSpan
 }
 
 // evaluateDirect returns the prepare for a lock that was just granted, or refuses it and returns nil.
-// The caller reports r.ev.err.
-func (r *Replica) evaluateDirect(l *lock) *Prepare {
+// The caller reports ld.ev.err.
+func (ld *leader) evaluateDirect(l *lock) *Prepare {
 	d := l.direct
 	l.direct, l.reply = nil, nil
-	prepared := d.evaluate(r, l)
+	prepared := d.evaluate(ld, l)
 	if !prepared {
-		r.locks.release(l.attempt)
-		r.cfg.Wake() // for the attempts that wait behind it
+		ld.locks.release(l.attempt)
+		ld.cfg.Wake() // for the attempts that wait behind it
 		d.reply(0, regionpb.ErrorOf(regionpb.WritesNothing))
 		return nil
 	}
@@ -89,38 +89,38 @@ func (r *Replica) evaluateDirect(l *lock) *Prepare {
 }
 
 // evaluate fills in d.request, and reports whether it may be prepared.
-func (d *directPrepare) evaluate(r *Replica, l *lock) bool {
-	region := &r.pos.Descriptor
+func (d *directPrepare) evaluate(ld *leader, l *lock) bool {
+	region := &ld.pos().Descriptor
 	switch {
 	case d.revocation != nil:
-		return d.evaluateRevocation(r, l)
+		return d.evaluateRevocation(ld, l)
 	case d.registration == nil:
-		return d.evaluatePuts(r)
+		return d.evaluatePuts(ld)
 	case d.registration.Home == region.ID:
-		return d.evaluateRecord(r, l)
+		return d.evaluateRecord(ld, l)
 	case !d.registration.Keys.Covers(region.Span):
 		return false // the lease's record would name only a part of this region
 	}
-	return d.evaluatePuts(r)
+	return d.evaluatePuts(ld)
 }
 
 // evaluatePuts sets the effects of a transaction's part, and reports whether it may be prepared.
-func (d *directPrepare) evaluatePuts(r *Replica) bool {
-	r.ev.leases.tokens = nil
+func (d *directPrepare) evaluatePuts(ld *leader) bool {
+	ld.ev.leases.tokens = nil
 	if d.registration != nil {
 		// The attempt commits only if the record names this region, which is what a token stands for.
-		r.ev.leases.tokens = []regionpb.LeaseToken{r.ev.leases.token(d.registration.Lease)}
+		ld.ev.leases.tokens = []regionpb.LeaseToken{ld.ev.leases.token(d.registration.Lease)}
 	}
 	c := &command{}
-	undo := r.ov.mark()
-	verdict, err := r.ev.run(c, &d.txn)
-	r.ov.rollback(undo) // nobody may build on an undecided attempt
-	r.ev.leases.missing = false
+	undo := ld.ov.mark()
+	verdict, err := ld.ev.run(c, &d.txn)
+	ld.ov.rollback(undo) // nobody may build on an undecided attempt
+	ld.ev.leases.missing = false
 	d.request.Effects, d.request.Records = c.effects, c.records
 	if err != nil || verdict != evaluated || c.fault != nil {
 		return false // the ordinary attempt waits, or reports the error
 	}
-	if !c.tmpl.resp.Succeeded && !r.cfg.Mutants.DirectNoFallback {
+	if !c.tmpl.resp.Succeeded && !ld.cfg.Mutants.DirectNoFallback {
 		return false // the other participants have only the success branch
 	}
 	// The second put of a key would depend on a pending revision, which a prepare cannot express.
@@ -128,41 +128,41 @@ func (d *directPrepare) evaluatePuts(r *Replica) bool {
 }
 
 // evaluateRecord adds the other participant's span to the lease's record, and reports whether that may be prepared (L14).
-func (d *directPrepare) evaluateRecord(r *Replica, l *lock) bool {
+func (d *directPrepare) evaluateRecord(ld *leader, l *lock) bool {
 	lease, localKeys := d.registration.Lease, l.attached
 	l.attached = nil
 	if escalated(l.spans) || len(localKeys) > 0 {
 		return false // the lock covers the lease's keys in this region, and the prepare would have to log them all
 	}
-	if !r.pos.Descriptor.Span.Contains(regionpb.LeasePlace(lease)) {
+	if !ld.pos().Descriptor.Span.Contains(regionpb.LeasePlace(lease)) {
 		return false
 	}
-	record := r.ev.leaseRecord(lease)
+	record := ld.ev.leaseRecord(lease)
 	if record == nil {
-		return r.cfg.Mutants.DirectAnyLease
+		return ld.cfg.Mutants.DirectAnyLease
 	}
 	record.AddSpan(d.registration.Keys)
 	d.request.Records = []regionpb.RecordEffect{{Key: regionpb.LeaseKey(lease), Value: record.Append(nil)}}
-	return r.ev.err == nil
+	return ld.ev.err == nil
 }
 
 // evaluateRevocation sets the effects and records of a revocation's part, and reports whether it may be prepared (L13).
-func (d *directPrepare) evaluateRevocation(r *Replica, l *lock) bool {
+func (d *directPrepare) evaluateRevocation(ld *leader, l *lock) bool {
 	keys := l.attached
 	l.attached = nil
-	if escalated(l.spans) || len(keys) > r.lim.BulkKeys {
+	if escalated(l.spans) || len(keys) > ld.lim.BulkKeys {
 		return false // too many keys for one entry
 	}
-	home := r.pos.Descriptor.ID == d.revocation.Home
-	if home && len(keys) > 0 && !r.cfg.Mutants.DirectHomeKeys {
+	home := ld.pos().Descriptor.ID == d.revocation.Home
+	if home && len(keys) > 0 && !ld.cfg.Mutants.DirectHomeKeys {
 		return false // each participant numbers its events from zero, so only one may have any
 	}
-	if home && !d.recordsFit(r) {
+	if home && !d.recordsFit(ld) {
 		return false
 	}
 	d.deleteKeys(keys)
-	d.deleteRecords(r.pos.Descriptor.Span, home)
-	return r.ev.err == nil
+	d.deleteRecords(ld.pos().Descriptor.Span, home)
+	return ld.ev.err == nil
 }
 
 func (d *directPrepare) deleteKeys(keys []regionpb.Attachment) {
@@ -187,15 +187,15 @@ func (d *directPrepare) deleteRecords(region mvcc.Span, home bool) {
 
 // recordsFit reports whether this region has the record of every lease that is meant (L7), and the two participants
 // cover all their registered spans (L2).
-func (d *directPrepare) recordsFit(r *Replica) bool {
+func (d *directPrepare) recordsFit(ld *leader) bool {
 	leases := d.revocation.Leases
-	local, remote := r.pos.Descriptor.Span, d.revocation.Keys
+	local, remote := ld.pos().Descriptor.Span, d.revocation.Keys
 	unlocked := func(s mvcc.Span) bool { return !local.Covers(s) && !remote.Covers(s) }
-	for i, record := range r.ev.leaseRecords(leases) {
+	for i, record := range ld.ev.leaseRecords(leases) {
 		if record == nil || !local.Contains(regionpb.LeasePlace(leases[i].ID)) {
 			return false
 		}
-		if slices.ContainsFunc(record.Spans, unlocked) && !r.cfg.Mutants.DirectAnySpans {
+		if slices.ContainsFunc(record.Spans, unlocked) && !ld.cfg.Mutants.DirectAnySpans {
 			return false
 		}
 	}

@@ -13,7 +13,8 @@ const lockedMax = 1024
 // A draft is the entry that a leader is building from its queue. Each queued write ends up in exactly one of taken,
 // refused and waiting.
 type draft struct {
-	r        *Replica
+	ld       *leader
+	resolved pdpb.Mark // of the applier, which does not run meanwhile
 	proposal *proposal
 	entry    regionpb.Entry
 	bytes    int // of the entry's commands
@@ -32,19 +33,20 @@ type refusedWrite struct {
 	err   *regionpb.Error
 }
 
-func newDraft(r *Replica, index uint64) draft {
-	most := min(len(r.queue), r.lim.EntryCommandsMax)
+func newDraft(ld *leader, index uint64) draft {
+	mark, most := ld.applied.resolved(), min(len(ld.queue), ld.lim.EntryCommandsMax)
 	return draft{
-		r:        r,
-		proposal: &proposal{index: index, term: r.role.Term, cmds: make([]*command, 0, most)},
-		entry:    regionpb.Entry{Term: r.role.Term, Index: index, Fence: r.fence, Commands: make([]regionpb.Command, 0, most)},
+		ld:       ld,
+		resolved: mark,
+		proposal: &proposal{index: index, term: ld.role.Term, cmds: make([]*command, 0, most)},
+		entry:    regionpb.Entry{Term: ld.role.Term, Index: index, Fence: mark.Fence, Commands: make([]regionpb.Command, 0, most)},
 		taken:    make([]*Write, 0, most),
 	}
 }
 
 // fill goes through the queue until a write has to wait with all those behind it.
 func (d *draft) fill() error {
-	queue := d.r.queue
+	queue := d.ld.queue
 	for i, w := range queue {
 		handled, err := d.handle(w)
 		if err != nil {
@@ -59,26 +61,26 @@ func (d *draft) fill() error {
 }
 
 func (d *draft) full() bool {
-	return len(d.taken) >= d.r.lim.EntryCommandsMax || d.bytes >= d.r.lim.EntryBytesMax || d.blocked.full()
+	return len(d.taken) >= d.ld.lim.EntryCommandsMax || d.bytes >= d.ld.lim.EntryBytesMax || d.blocked.full()
 }
 
 // handle takes, refuses or postpones a write. It returns false if no later write may overtake this one.
 func (d *draft) handle(w *Write) (bool, error) {
-	r := d.r
+	ld := d.ld
 	switch {
 	case d.full() || w.Import != nil:
 		return false, nil
 	case w.abandoned():
 		d.refuse(w, regionpb.ErrorOf(regionpb.Abandoned))
-	case w.Fence < r.fence && !r.cfg.Mutants.NoFenceCheck:
+	case w.Fence < d.resolved.Fence && !ld.cfg.Mutants.NoFenceCheck:
 		d.refuse(w, regionpb.ErrorOf(regionpb.FenceRaised))
-	case r.blocked(w):
+	case ld.blocked(w):
 		d.locked++
 		if d.locked >= lockedMax {
 			return false, nil
 		}
 		d.waiting = append(d.waiting, w)
-	case w.Cut > r.through || d.blocked.touches(w.Txn):
+	case w.Cut > d.resolved.Cut || d.blocked.touches(w.Txn):
 		d.wantCut = max(d.wantCut, w.Cut)
 		d.waiting = append(d.waiting, w)
 	case w.long:
@@ -91,27 +93,27 @@ func (d *draft) handle(w *Write) (bool, error) {
 
 // evaluate is handle for a write that nothing keeps waiting.
 func (d *draft) evaluate(w *Write) (bool, error) {
-	r := d.r
+	ld := d.ld
 	c := &command{reply: w.Reply, trace: w.Trace, ifWrites: w.IfWrites}
-	undo, fresh := r.ov.mark(), r.ev.left == r.lim.TurnKeysMax
-	v, err := r.evaluate(c, w)
+	undo, fresh := ld.ov.mark(), ld.ev.left == ld.lim.TurnKeysMax
+	v, err := ld.evaluate(c, w)
 	switch {
 	case err != nil:
 		return false, err
 	case v == exhausted:
-		r.ov.rollback(undo)
+		ld.ov.rollback(undo)
 		w.long = fresh // it had all of the turn's keys; otherwise the next turn will tell
 		return false, nil
 	case v == undecided:
-		r.ov.rollback(undo)
+		ld.ov.rollback(undo)
 		d.awaitRevision(w)
 	case v == outside:
-		d.refuse(w, &regionpb.Error{Code: regionpb.EpochMismatch, Descriptor: new(r.pos.Descriptor)})
+		d.refuse(w, &regionpb.Error{Code: regionpb.EpochMismatch, Descriptor: new(ld.pos().Descriptor)})
 	case v == refusal:
-		r.ov.rollback(undo)
+		ld.ov.rollback(undo)
 		d.refuse(w, c.fault)
 	case w.IfWrites && c.fault == nil && len(c.effects)+len(c.records) == 0:
-		r.ov.rollback(undo)
+		ld.ov.rollback(undo)
 		d.refuse(w, regionpb.ErrorOf(regionpb.WritesNothing))
 	default:
 		d.take(w, c)
@@ -140,16 +142,16 @@ func (d *draft) awaitRevision(w *Write) {
 
 // propose appends the entry to the log, unless it is empty. If Raft drops it, its writes wait again.
 func (d *draft) propose(h raftstore.Handle) bool {
-	r := d.r
+	ld := d.ld
 	if len(d.taken) == 0 {
 		return false
 	}
-	d.entry.Seals = r.in.Seals(r.sealed+1, r.lim.SealsMax)
-	if r.propose(h, d.proposal, &d.entry) {
+	d.entry.Seals = ld.nextSeals()
+	if ld.propose(h, d.proposal, &d.entry) {
 		return true
 	}
 	// Nothing was built on its effects, and nothing may be (E1).
-	r.ov.rollback(overlayMark{})
+	ld.ov.rollback(overlayMark{})
 	d.waiting = append(d.taken, d.waiting...)
 	d.taken = nil
 	return false
@@ -164,9 +166,43 @@ func (d *draft) finish() {
 	for _, f := range d.refused {
 		bytes += f.write.size
 	}
-	d.r.queue = d.waiting
-	d.r.leftQueue(len(d.taken)+len(d.refused), bytes)
+	d.ld.queue = d.waiting
+	d.ld.dequeued(len(d.taken)+len(d.refused), bytes)
 	for _, f := range d.refused {
 		f.write.Reply(nil, f.err)
 	}
+}
+
+// evaluate runs one write into c, and refuses it if the result is too large.
+func (ld *leader) evaluate(c *command, w *Write) (verdict, error) {
+	ld.ev.leases.tokens, ld.ev.leases.missing = w.Tokens, false
+	ld.ev.leases.oneSpan, ld.ev.leases.attachFirst = ld.cfg.Mutants.LeaseOneSpan, ld.cfg.Mutants.LeaseAttachFirst
+	ld.ev.leases.anyTerm = ld.cfg.Mutants.LeaseAnyTerm
+	var v verdict
+	var err error
+	if w.Lease != nil {
+		v, err = ld.ev.runLease(c, w.Lease)
+	} else {
+		ld.ev.ahead = w.ahead
+		v, err = ld.ev.run(c, w.Txn)
+		ld.ev.ahead = nil
+	}
+	if v == evaluated && err == nil && w.Txn != nil && c.bytes > w.size+ld.lim.BulkBytes {
+		c.fault, v = regionpb.ErrorOf(regionpb.Large), refusal
+	}
+	if v == evaluated && err == nil && c.bytes > ld.lim.CommandBytesMax && c.changes() > ld.lim.CommandBytesMax {
+		c.fault, v = regionpb.ErrorOf(regionpb.TooLarge), refusal
+	}
+	return v, err
+}
+
+// changes returns the command's size in its entry.
+func (c *command) changes() (n int) {
+	for i := range c.effects {
+		n += c.effects[i].Size()
+	}
+	for i := range c.records {
+		n += len(c.records[i].Key.At) + len(c.records[i].Value) + 16
+	}
+	return n
 }

@@ -26,10 +26,10 @@ const (
 
 // coupleEarly reports whether what this turn has proposed is to be offered as an early part (Y1). If so, pd's turn
 // follows this one.
-func (r *Replica) coupleEarly(h raftstore.Handle) bool {
-	list := r.inflight.list
-	if h.LastIndex() <= r.in.Last() || len(list) == 0 || len(list) > earlyEntriesMax ||
-		r.inflight.bytes > earlyBytesMax || list[len(list)-1].index <= r.in.Last() {
+func (ld *leader) coupleEarly(h raftstore.Handle) bool {
+	list := ld.inflight.list
+	if h.LastIndex() <= ld.log.Last() || len(list) == 0 || len(list) > earlyEntriesMax ||
+		ld.inflight.bytes > earlyBytesMax || list[len(list)-1].index <= ld.log.Last() {
 		return false
 	}
 	for _, p := range list {
@@ -37,43 +37,50 @@ func (r *Replica) coupleEarly(h raftstore.Handle) bool {
 			return false
 		}
 	}
-	group, ok := r.earlyHandle(h)
+	group, ok := ld.earlyHandle(h)
 	if !ok {
 		return false
 	}
 	group.Couple()
 	// The other participants get their prepares at the same moment, and can share the sync (Y8).
 	if participants := list[len(list)-1].participants; len(participants) <= earlyEntriesMax {
-		group.Summon(slices.DeleteFunc(slices.Clone(participants), func(id pdpb.RegionID) bool { return id == r.id }))
+		group.Summon(slices.DeleteFunc(slices.Clone(participants), func(id pdpb.RegionID) bool { return id == ld.id }))
 	}
 	return true
 }
 
 // earlyHandle returns false unless this region fails only together with pd: it has the same leader and voters, and
 // those keep up (Y1).
-func (r *Replica) earlyHandle(h raftstore.Handle) (raftstore.EarlyHandle, bool) {
+func (ld *leader) earlyHandle(h raftstore.Handle) (raftstore.EarlyHandle, bool) {
 	group, ok := h.(raftstore.EarlyHandle)
-	if !ok || r.cfg.Early == nil || r.in.own {
+	if !ok || ld.cfg.Early == nil || ld.log.OrdersItself() {
 		return nil, false
 	}
-	pd := r.cfg.Early.EarlyGroup()
-	return group, pd != nil && pd.SameVoters(&r.pos.Descriptor) && group.VotersKeepUp()
+	pd := ld.cfg.Early.EarlyGroup()
+	return group, pd != nil && pd.SameVoters(&ld.pos().Descriptor) && group.VotersKeepUp()
 }
 
 // awaitsCut reports whether the queue waits for the cut in flight. Its writes need the next cut anyway. Proposed now,
 // they would take a sync and a batch of their own, which that cut might have to wait for (Y8).
-func (r *Replica) awaitsCut(h raftstore.Handle) bool {
-	if len(r.queue) == 0 || r.clock-r.queue[0].since >= gatherTicksMax {
+func (ld *leader) awaitsCut(h raftstore.Handle) bool {
+	if len(ld.queue) == 0 || ld.clock-ld.queue[0].since >= gatherTicksMax {
 		return false
 	}
 	size := 0
-	for _, w := range r.queue {
+	for _, w := range ld.queue {
 		if size += w.size; size > earlyBytesMax/2 {
 			return false
 		}
 	}
-	_, ok := r.earlyHandle(h)
-	return ok && r.cfg.Early.AwaitCut(r.id)
+	_, ok := ld.earlyHandle(h)
+	return ok && ld.cfg.Early.AwaitCut(ld.id)
+}
+
+// offerEarly offers pd the entries that coupleEarly has chosen, now that they are appended.
+func (a *applier) offerEarly() {
+	if part, ok := a.in.earlyPart(); ok {
+		a.cfg.Early.OfferEarly(part)
+	}
 }
 
 // earlyPart returns a report through the last appended entry, unless an entry that is not yet ordered may change the
@@ -147,9 +154,9 @@ func (l *committedLog) fate(e pdpb.EntryID) pdpb.Fate {
 	return pdpb.FateUnknown
 }
 
-// Fate implements order.FateSource. Any goroutine.
-func (r *Replica) Fate(e pdpb.EntryID) pdpb.Fate {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.log.fate(e)
+// Fate implements order.FateSource.
+func (m *mailbox) Fate(e pdpb.EntryID) pdpb.Fate {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.log.fate(e)
 }

@@ -57,7 +57,7 @@ type evaluator struct {
 	r    mvcc.Reader
 	ov   *overlay
 	span mvcc.Span // the region's
-	// v is E4's V: every revision that is not known yet will be above it.
+	// v is the revision through which the replica is resolved. Every revision that is not known yet will be above it (E4).
 	v mvcc.Revision
 	// floor is the compaction floor; reads of revisions below it fail.
 	floor mvcc.Revision
@@ -67,7 +67,7 @@ type evaluator struct {
 
 	counts *keycount.Index // of r; may be nil
 	leases leaseState
-	recent recentWriter
+	recent recentTerm
 	ahead  *ReadAhead // of the write that is being evaluated; may be nil
 
 	cmd   *command

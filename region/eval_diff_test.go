@@ -284,8 +284,8 @@ func runDifferential(t *testing.T, seed uint64, gaps bool) (deferred uint64) {
 		t.Fatalf("seed %d: positions differ: %s, %s", seed, &a, &b)
 	}
 	deferred += h.r.Stats().Deferred
-	if h.r.ov.len() != 0 {
-		t.Fatalf("seed %d: %d keys left in the overlay", seed, h.r.ov.len())
+	if h.r.leader.ov.len() != 0 {
+		t.Fatalf("seed %d: %d keys left in the overlay", seed, h.r.leader.ov.len())
 	}
 	return deferred
 }

@@ -22,33 +22,33 @@ var ErrImportInvalid = errors.New("region: invalid import")
 
 // proposeImport proposes the first write of the queue, which is an import, in an entry of its own. It returns false
 // when nothing could be proposed now.
-func (r *Replica) proposeImport(h raftstore.Handle) bool {
-	w := r.queue[0]
+func (ld *leader) proposeImport(h raftstore.Handle) bool {
+	w := ld.queue[0]
 	var refusal error
 	switch {
 	case w.abandoned():
 		refusal = regionpb.ErrorOf(regionpb.Abandoned)
-	case w.Fence < r.fence:
+	case w.Fence < ld.fence():
 		refusal = regionpb.ErrorOf(regionpb.FenceRaised)
-	case !r.inflight.empty():
+	case !ld.inflight.empty():
 		return false // only the applied revision is known, and applying calls Work again
-	case !r.in.own || w.Import.Base != r.pos.Revision:
+	case !ld.log.OrdersItself() || w.Import.Base != ld.pos().Revision:
 		refusal = ErrImportMisplaced
 	case !w.Import.Valid():
 		refusal = ErrImportInvalid
-	case w.size > r.lim.CommandBytesMax:
+	case w.size > ld.lim.CommandBytesMax:
 		refusal = regionpb.ErrorOf(regionpb.TooLarge)
 	default:
 		c := &command{reply: w.Reply}
 		c.tmpl.resp = &pb.TxnResponse{}
-		p := &proposal{index: h.LastIndex() + 1, term: r.role.Term, cmds: []*command{c}, bytes: w.size}
-		if !r.propose(h, p, &regionpb.Entry{Term: p.term, Index: p.index, Fence: r.fence, Import: w.Import}) {
+		p := &proposal{index: h.LastIndex() + 1, term: ld.role.Term, cmds: []*command{c}, bytes: w.size}
+		if !ld.propose(h, p, &regionpb.Entry{Term: p.term, Index: p.index, Fence: ld.fence(), Import: w.Import}) {
 			return false
 		}
 	}
-	r.queue[0] = nil
-	r.queue = r.queue[1:]
-	r.leftQueue(1, w.size)
+	ld.queue[0] = nil
+	ld.queue = ld.queue[1:]
+	ld.dequeued(1, w.size)
 	if refusal != nil {
 		w.Reply(nil, refusal)
 	}
@@ -56,7 +56,7 @@ func (r *Replica) proposeImport(h raftstore.Handle) bool {
 }
 
 // applyImport writes an import that follows revision base.
-func (r *Replica) applyImport(batch mvcc.Batch, m *regionpb.Import, base mvcc.Revision) error {
+func (a *applier) applyImport(batch mvcc.Batch, m *regionpb.Import, base mvcc.Revision) error {
 	if m.Base != base {
 		return fmt.Errorf("%w: an import after revision %d was ordered after %d", ErrDiverged, m.Base, base)
 	}
@@ -69,19 +69,19 @@ func (r *Replica) applyImport(batch mvcc.Batch, m *regionpb.Import, base mvcc.Re
 		if err != nil {
 			return fmt.Errorf("importing revision %d: %w", v.Mod, err)
 		}
-		r.ev.recent.forget(v.Key)
+		a.recent.forget(v.Key)
 		if miscount := v.Miscount(v.WasLive); miscount != 0 {
 			if counter, ok := batch.(mvcc.KeyCounter); ok {
 				counter.AddKeys(miscount)
 			}
-			r.counts.Invalidate(mvcc.Key(v.Key), v.Mod)
+			a.counts.Invalidate(mvcc.Key(v.Key), v.Mod)
 		} else {
-			r.counts.Apply(&v.Version)
+			a.counts.Apply(&v.Version)
 		}
-		if !m.Sparse && r.cfg.Observer.Events != nil {
-			r.events = append(r.events, v.Version)
+		if !m.Sparse && a.cfg.Observer.Events != nil {
+			a.events = append(a.events, v.Version)
 		}
 	}
-	r.unannounced = r.unannounced || m.Sparse
-	return r.putRecords(batch, m.Records)
+	a.unannounced = a.unannounced || m.Sparse
+	return a.putRecords(batch, m.Records)
 }

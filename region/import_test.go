@@ -79,13 +79,13 @@ func TestImport(t *testing.T) {
 	large.Versions[0].Value = make([]byte, 2<<10)
 	expect("large", run(large), 102, regionpb.ErrorOf(regionpb.TooLarge))
 
-	if n, err := a.r.counts.Count(a.store, a.r.gcThreshold, testDesc.Span, 102); n != 3 || err != nil {
+	if n, err := a.r.reader.counts.Count(a.store, a.r.reader.gcThreshold, testDesc.Span, 102); n != 3 || err != nil {
 		t.Fatalf("%d keys, %v", n, err)
 	}
 	twice := importOf(102, 1, created("k", 103)) // deleted and created in one revision
 	twice.Versions[0].WasLive = true
 	expect("changed twice", run(twice), 103, nil)
-	if n, err := a.r.counts.Count(a.store, a.r.gcThreshold, testDesc.Span, 103); n != 3 || err != nil {
+	if n, err := a.r.reader.counts.Count(a.store, a.r.reader.gcThreshold, testDesc.Span, 103); n != 3 || err != nil {
 		t.Fatalf("%d keys after one was deleted and created again, %v", n, err)
 	}
 

@@ -41,7 +41,7 @@ func (p *proposal) fail(err *regionpb.Error) {
 	}
 }
 
-// inflight holds proposals in log order. It belongs to the group's owner.
+// inflight holds the leader's proposals in log order, until the applier takes them.
 type inflight struct {
 	list  []*proposal
 	bytes int

@@ -96,6 +96,20 @@ func (in *Intake) Item() uint64  { return in.item }
 func (in *Intake) Index() uint64 { return in.index }
 func (in *Intake) Last() uint64  { return in.index + uint64(len(in.window)-in.head) }
 
+// Committed returns the highest index that Raft or an item has shown to be committed.
+func (in *Intake) Committed() uint64 { return in.committed }
+
+// OrdersItself reports whether the group numbers its own entries, as in single-group mode.
+func (in *Intake) OrdersItself() bool { return in.own }
+
+// Ordered returns the index through which entries have their items.
+func (in *Intake) Ordered() uint64 {
+	if in.own {
+		return in.committed // a single group orders each entry as it applies it
+	}
+	return in.items[in.Wanted()-1].Upto
+}
+
 func (in *Intake) at(index uint64) *entryInfo {
 	if index <= in.index || index > in.Last() {
 		return nil

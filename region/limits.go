@@ -30,7 +30,7 @@ type Limits struct {
 	// TurnKeysMax bounds the keys that evaluation looks at in one call of Work, a kilobyte of value
 	// counting as one more; a command that alone needs more is refused as Large.
 	TurnKeysMax int
-	// TurnBytesMax is the size of an item that is applied beside the group.
+	// TurnBytesMax is the size of an item that is applied outside the worker.
 	TurnBytesMax int
 	// ProposalsMax bounds the entries proposed in one call of Work.
 	ProposalsMax int

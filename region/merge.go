@@ -34,40 +34,40 @@ type freeze struct {
 }
 
 // takeFreeze makes a freeze wait for its lock.
-func (r *Replica) takeFreeze(f *freeze) {
+func (ld *leader) takeFreeze(f *freeze) {
 	l := &lock{
-		attempt: f.Attempt, age: f.Attempt, since: r.clock, whole: true, freeze: f, fence: pdpb.AnyFence,
+		attempt: f.Attempt, age: f.Attempt, since: ld.clock, whole: true, freeze: f, fence: pdpb.AnyFence,
 		reply: func(_ regionpb.LockGrant, err error) { f.done(err) },
 	}
 	switch {
-	case f.Attempt == 0 || r.in.own:
+	case f.Attempt == 0 || ld.log.OrdersItself():
 		f.done(fmt.Errorf("%w: %v", pdpb.ErrInvalidChange, f.PeerChange))
-	case !r.locks.request(l):
+	case !ld.locks.request(l):
 		f.done(regionpb.ErrorOf(regionpb.LockBusy)) // a repeated request
 	}
 }
 
 // proposeFreeze is called when the lock is granted.
-func (r *Replica) proposeFreeze(h raftstore.Handle, l *lock) {
-	if l.freeze.Epoch == r.pos.Descriptor.Epoch && !r.changingPeers() {
-		r.proposePrepares(h, []*Prepare{{
-			Request: &regionpb.PrepareRequest{Attempt: l.attempt, Lock: l.id, Participants: pdpb.FreezeParticipants(r.id)},
+func (ld *leader) proposeFreeze(h raftstore.Handle, l *lock) {
+	if l.freeze.Epoch == ld.pos().Descriptor.Epoch && !ld.changingPeers() {
+		ld.proposePrepares(h, []*Prepare{{
+			Request: &regionpb.PrepareRequest{Attempt: l.attempt, Lock: l.id, Participants: pdpb.FreezeParticipants(ld.id)},
 			Reply:   func(mvcc.Revision, error) {}, // the planner finds the outcome in reports and the directory
 		}})
 	}
-	if l.state == lockProposed && r.locks.find(l.attempt) == l {
+	if l.state == lockProposed && ld.locks.find(l.attempt) == l {
 		l.freeze.done(nil)
 		return
 	}
-	r.locks.release(l.attempt)
+	ld.locks.release(l.attempt)
 	l.freeze.done(regionpb.ErrorOf(regionpb.LockLost))
 }
 
 // applyFreeze keeps a replica from counting as a copy until it has flushed the freeze at index (M5).
-func (r *Replica) applyFreeze(index uint64) {
-	if !r.cfg.Mutants.FreezeUnflushed {
-		r.splitIndex = index
-		r.setMustFlush(index)
+func (a *applier) applyFreeze(index uint64) {
+	if !a.cfg.Mutants.FreezeUnflushed {
+		a.splitIndex = index
+		a.mustFlush = index
 	}
 }
 

@@ -28,7 +28,7 @@ var _ raftstore.PeerMachine = (*Replica)(nil)
 // pdpb.Descriptor.Change. A freeze succeeds as soon as it is proposed. Any goroutine.
 func (r *Replica) ChangePeers(c pdpb.PeerChange, done func(error)) {
 	if c.Kind == pdpb.Freeze {
-		r.enqueue(txnRequest{freeze: &freeze{c, done}})
+		r.mailbox.addTxn(txnRequest{freeze: &freeze{c, done}})
 		return
 	}
 	r.peers.Change(c, done)
@@ -39,44 +39,45 @@ func (r *Replica) ChangePeers(c pdpb.PeerChange, done func(error)) {
 func (r *Replica) ReportPeers(done func(pdpb.GroupReport, bool)) { r.peers.Report(done) }
 
 // Addresses implements raftstore.PeerMachine.
-func (r *Replica) Addresses() []raftstore.Address { return reconfig.Addresses(&r.pos.Descriptor) }
+func (r *Replica) Addresses() []raftstore.Address {
+	return reconfig.Addresses(&r.applier.position().Descriptor)
+}
 
 // ReplicaState implements raftstore.PeerMachine. Until a split is flushed, the child's state exists
-// only in the parent's log, which goes when the parent moves away (G2). Whoever asks waits for that
+// only in the parent's log, which goes when the parent moves away (G2). The caller waits for that
 // flush, so it is requested here.
 func (r *Replica) ReplicaState() (applied uint64, flushed bool) {
-	r.mu.Lock()
-	applied, flushed = r.mu.applied.Index, r.mu.durable >= r.mu.mustFlush || r.cfg.Mutants.MoveUnflushed
-	r.mu.Unlock()
+	s := r.reader.status()
+	applied, flushed = s.index, s.mustFlush <= r.mailbox.durableIndex() || r.cfg.Mutants.MoveUnflushed
 	if !flushed && r.cfg.Flush != nil {
 		r.cfg.Flush()
 	}
 	return applied, flushed
 }
 
-func (r *Replica) setMustFlush(index uint64) {
-	r.mu.Lock()
-	r.mu.mustFlush = index
-	r.mu.Unlock()
-}
-
-func (r *Replica) servePeers(h raftstore.Handle) {
-	splitting := !r.cfg.Mutants.SplitDuringChange &&
-		slices.ContainsFunc(r.inflight.list, func(p *proposal) bool { return p.split != nil })
-	freezing := slices.ContainsFunc(r.locks.held, func(l *lock) bool { return l.freeze != nil })
-	state := reconfig.State{
-		Descriptor: &r.pos.Descriptor, Applied: r.pos.Index, SplitIndex: r.splitIndex, Frozen: Frozen(&r.pos),
-		Busy: freezing || splitting || r.locks.pinned() || r.in.shared, // shared fsync needs this store to be the only replica (N6)
-	}
-	r.peers.Work(h, state)
-	if !r.cfg.Mutants.NoPacing && r.pacer.Work(h, state, r.clock) {
-		r.cfg.Wake()
+// peerState returns what a configuration change is checked against, apart from what only the leader knows.
+func (a *applier) peerState() reconfig.State {
+	return reconfig.State{
+		Descriptor: &a.pos.Descriptor, Applied: a.pos.Index, SplitIndex: a.splitIndex, Frozen: Frozen(&a.pos),
+		Busy: a.in.shared, // shared fsync needs this store to be the only replica (N6)
 	}
 }
 
-// changingPeers says that a split must wait.
-func (r *Replica) changingPeers() bool {
-	return (r.peers.Changing() || r.pos.Descriptor.Joint()) && !r.cfg.Mutants.SplitDuringChange
+// servePeers runs configuration changes, and paces writes by the followers' progress.
+func (ld *leader) servePeers(h raftstore.Handle, state reconfig.State) {
+	splitting := !ld.cfg.Mutants.SplitDuringChange &&
+		slices.ContainsFunc(ld.inflight.list, func(p *proposal) bool { return p.split != nil })
+	freezing := slices.ContainsFunc(ld.locks.held, func(l *lock) bool { return l.freeze != nil })
+	state.Busy = state.Busy || freezing || splitting || ld.locks.pinned()
+	ld.peers.Work(h, state)
+	if !ld.cfg.Mutants.NoPacing && ld.pacer.Work(h, state, ld.clock) {
+		ld.cfg.Wake()
+	}
+}
+
+// changingPeers reports whether a configuration change is under way, for which a split or a freeze must wait.
+func (ld *leader) changingPeers() bool {
+	return (ld.peers.Changing() || ld.pos().Descriptor.Joint()) && !ld.cfg.Mutants.SplitDuringChange
 }
 
 // summarisePeers completes the summary of a configuration change.
@@ -93,20 +94,11 @@ func (in *Intake) summarisePeers(info entryInfo, e *raftpb.Entry) (entryInfo, er
 	return info, nil
 }
 
-func (r *Replica) applyPeers(info *entryInfo) error {
-	if old, d := &r.pos.Descriptor, info.peers; d.ID != old.ID || d.Epoch != old.Epoch+1 {
+func (a *applier) applyPeers(info *entryInfo) error {
+	if old, d := &a.pos.Descriptor, info.peers; d.ID != old.ID || d.Epoch != old.Epoch+1 {
 		return fmt.Errorf("%w: entry %d changes %v to %v (G2)", ErrDiverged, info.index, old, d)
 	}
-	r.pos.Descriptor, r.pos.ConfIndex, r.pos.ConfState = *info.peers, info.index, nil
-	r.publishLeader()
+	a.pos.Descriptor, a.pos.ConfIndex, a.pos.ConfState = *info.peers, info.index, nil
+	a.reconfigured()
 	return nil
-}
-
-// publishLeader follows a new descriptor, which may be the first here that names the leader.
-func (r *Replica) publishLeader() {
-	leader := r.storeOf(r.role.Leader)
-	r.mu.Lock()
-	r.mu.leader = leader
-	r.mu.Unlock()
-	r.observeLeader(leader)
 }

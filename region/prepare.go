@@ -14,9 +14,9 @@ import (
 
 // The life of a region's part in a transaction over several regions:
 //
-//	lock     the leader grants all spans at once, when what was evaluated before on them is applied
-//	read     the coordinator takes a read point and reads there: nobody changes what is locked; of single
-//	         keys, and of leases that it ends, the grant has told what there is
+//	lock     the leader grants all spans at once, when the earlier writes to them are applied
+//	read     the coordinator takes a read point and reads the locked keys there. The grant itself
+//	         describes single keys, and the leases that the attempt revokes
 //	prepare  the leader of the lock's term puts effects and locks into the log, with all participants (T1, T2)
 //	report   once committed, the prepare is a fact of the report's interval (P2)
 //	apply    once ordered, it is in the position of every replica: prepared (D1)
@@ -33,9 +33,9 @@ type Lock struct {
 	Spans   []regionpb.LockSpan // must not change any more
 	Epoch   uint64              // if not 0: of the region to which all of Spans belong
 	Term    uint64              // if not 0: only a leader of that term may grant (L5)
-	Heads   bool                // the grant is to say what single keys are
+	Heads   bool                // the grant is to include the metadata of single keys
 	Now     bool                // refused with LockBusy rather than made to wait for another attempt (T5)
-	Fence   pdpb.Fence          // under which it was permitted (F5)
+	Fence   pdpb.Fence          // the fence at which it was authorized (F5)
 	// Reply is called exactly once and must not block, when the locks are granted or never will be.
 	Reply func(regionpb.LockGrant, error)
 
@@ -52,7 +52,7 @@ type Prepare struct {
 	Reply func(mvcc.Revision, error)
 }
 
-// txnRequest is one of these in the inbox.
+// txnRequest is a request that concerns the lock table. Exactly one of the fields before waited is set.
 type txnRequest struct {
 	split   *Split
 	freeze  *freeze
@@ -77,248 +77,207 @@ func (q *txnRequest) refuse(err *regionpb.Error) {
 	}
 }
 
-// Lock hands a request to the leader. Any goroutine.
-func (r *Replica) Lock(l *Lock) {
-	l.ahead = r.aheadOfLock(l)
-	r.enqueue(txnRequest{lock: l})
+// Lock hands a request to the leader.
+func (m *mailbox) Lock(l *Lock) {
+	l.ahead = m.aheadOfLock(l)
+	m.addTxn(txnRequest{lock: l})
 }
 
-// Prepare hands a request to the leader. Any goroutine.
-func (r *Replica) Prepare(p *Prepare) { r.enqueue(txnRequest{prepare: p}) }
+// Prepare hands a request to the leader.
+func (m *mailbox) Prepare(p *Prepare) { m.addTxn(txnRequest{prepare: p}) }
 
-// Release gives up an attempt's lock, unless it is used for a prepare already. Any goroutine.
-func (r *Replica) Release(attempt pdpb.AttemptID) { r.enqueue(txnRequest{release: attempt}) }
+// Release gives up an attempt's lock, unless it is used for a prepare already.
+func (m *mailbox) Release(attempt pdpb.AttemptID) { m.addTxn(txnRequest{release: attempt}) }
 
-// Renew restarts the lifetime of an attempt's lock, if it is still granted (T10). Any goroutine.
-func (r *Replica) Renew(attempt pdpb.AttemptID) { r.enqueue(txnRequest{renew: attempt}) }
+// Renew restarts the lifetime of an attempt's lock, if it is still granted (T10).
+func (m *mailbox) Renew(attempt pdpb.AttemptID) { m.addTxn(txnRequest{renew: attempt}) }
 
-// OwnerDown ends every lock whose coordinator ran on a store that fell silent, unless it is used for
-// a prepare already; for what is prepared it asks pd for an abort. A coordinator that is alive after
-// all is refused when it comes to prepare (T1). Any goroutine.
-func (r *Replica) OwnerDown(store raftid.StoreID) { r.enqueue(txnRequest{down: store}) }
+// OwnerDown releases the locks of the coordinators on a failed store, and asks pd to abort their prepared attempts.
+// A coordinator that is alive after all is refused when it prepares (T1).
+func (m *mailbox) OwnerDown(store raftid.StoreID) { m.addTxn(txnRequest{down: store}) }
 
-// endsRoom is how many times more room there is for what ends locks than for what asks for them: a
-// release that is dropped leaves keys locked until the lock runs out.
-const endsRoom = 4
-
-func (r *Replica) enqueue(q txnRequest) {
-	room := r.lim.LocksMax
-	if q.lock == nil && q.prepare == nil && q.split == nil && q.freeze == nil {
-		room *= endsRoom
-	}
-	r.mu.Lock()
-	var refuse *regionpb.Error
-	switch {
-	case r.mu.stopped:
-		refuse = ErrStopped
-	case !r.mu.leading:
-		refuse = &regionpb.Error{Code: regionpb.NotLeader, Leader: r.mu.leader}
-	case len(r.mu.txns) >= room:
-		refuse = regionpb.ErrorOf(regionpb.TooManyRequests)
-	default:
-		r.mu.txns = append(r.mu.txns, q)
-		if q.lock != nil {
-			// From here on, so that whoever asks in between whether a store that went away has
-			// locks here is not told that there are none.
-			r.mu.stats.Locks++
-		}
-	}
-	r.mu.Unlock()
-	switch {
-	case refuse != nil:
-		q.refuse(refuse)
-	case q.lock != nil && q.lock.ahead != nil:
-		r.cfg.ReadAhead(q.lock.ahead) // which ends by waking the group
-	default:
-		r.cfg.Wake()
-	}
-}
-
-// refuseTxns answers what asked for locks and prepares and was not proposed: this replica does
-// not lead any more.
-func (r *Replica) refuseTxns(err *regionpb.Error) {
-	for _, w := range r.locks.end() {
+// refuseTxns empties the lock table at the end of a term, and refuses the requests for locks and prepares.
+func (ld *leader) refuseTxns(err *regionpb.Error) {
+	for _, w := range ld.locks.end() {
 		w.reply(regionpb.LockGrant{}, err)
 	}
-	txns := r.txns
-	r.txns = nil
+	txns := ld.txns
+	ld.txns = nil
 	for i := range txns {
 		txns[i].refuse(err)
 	}
 }
 
-// serveTxns is a leader's turn at locks and prepares.
-func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
-	if r.locks.term != r.role.Term {
-		r.locks.begin(r.role.Term, r.pos.Prepared, &r.lim)
-		if l := r.locks.find(Frozen(&r.pos)); l != nil && r.cfg.Mutants.FreezeEndsWithTerm {
+// serveTxns expires locks, takes new requests, grants what it can, and proposes the prepares.
+func (ld *leader) serveTxns(h raftstore.Handle, ticks int) {
+	if ld.locks.term != ld.role.Term {
+		ld.locks.begin(ld.role.Term, ld.pos().Prepared, ld.lim)
+		if l := ld.locks.find(Frozen(ld.pos())); l != nil && ld.cfg.Mutants.FreezeEndsWithTerm {
 			l.whole = false
 		}
 	}
-	if r.locks.empty() && len(r.txns) == 0 {
+	if ld.locks.empty() && len(ld.txns) == 0 {
 		return
 	}
-	r.beginEvaluation()
-	late, orphans := r.locks.tick(ticks, r.inflight.empty() || r.sweep != nil, &r.lim)
+	ld.beginEvaluation()
+	late, orphans := ld.locks.tick(ticks, ld.inflight.empty() || ld.applied.sweeping(), ld.lim)
 	for _, l := range late {
 		l.reply(regionpb.LockGrant{}, regionpb.ErrorOf(regionpb.LockLost))
 	}
 	for _, id := range orphans {
-		if r.cfg.Abort != nil {
-			r.cfg.Abort(id)
+		if ld.cfg.Abort != nil {
+			ld.cfg.Abort(id)
 		}
 	}
-	txns := r.txns
-	r.txns = nil
+	txns := ld.txns
+	ld.txns = nil
 	var prepares []*Prepare
 	for i := range txns {
 		switch q := &txns[i]; {
 		case q.lock != nil:
-			r.takeLock(q.lock)
+			ld.takeLock(q.lock)
 		case q.prepare != nil:
 			prepares = append(prepares, q.prepare)
-		case q.split != nil && r.pacer.Lags(r.clock):
-			if q.waited += ticks; q.waited > r.lim.LockWaitTicksMax {
+		case q.split != nil && ld.pacer.Lags(ld.clock):
+			if q.waited += ticks; q.waited > ld.lim.LockWaitTicksMax {
 				q.refuse(regionpb.ErrorOf(regionpb.TooManyRequests))
 			} else {
-				r.txns = append(r.txns, *q)
+				ld.txns = append(ld.txns, *q)
 			}
 		case q.split != nil:
-			r.takeSplit(h, q.split)
+			ld.takeSplit(h, q.split)
 		case q.freeze != nil:
-			r.takeFreeze(q.freeze)
+			ld.takeFreeze(q.freeze)
 		case q.renew != 0:
-			r.locks.renew(q.renew)
+			ld.locks.renew(q.renew)
 		case q.down != 0:
-			r.ownerDown(q.down)
+			ld.ownerDown(q.down)
 		default:
-			r.takeRelease(q.release)
+			ld.takeRelease(q.release)
 		}
 	}
-	prepares = append(prepares, r.grantLocks(h)...)
-	held := len(r.locks.held)
-	for len(prepares) > 0 && r.failed == nil && !r.gatheringPrepares(prepares) {
-		n := r.proposePrepares(h, prepares)
+	prepares = append(prepares, ld.grantLocks(h)...)
+	held := len(ld.locks.held)
+	for len(prepares) > 0 && ld.err == nil && !ld.gatheringPrepares(prepares) {
+		n := ld.proposePrepares(h, prepares)
 		if n == 0 {
 			break
 		}
 		prepares = prepares[n:]
 	}
 	for _, p := range prepares {
-		r.txns = append(r.txns, txnRequest{prepare: p}) // gathering, no room in flight, or the role is about to change
+		ld.txns = append(ld.txns, txnRequest{prepare: p}) // gathering, no room in flight, or the role is about to change
 	}
-	if len(r.locks.held) < held {
-		r.cfg.Wake() // a refused prepare has released its lock
+	if len(ld.locks.held) < held {
+		ld.cfg.Wake() // a refused prepare has released its lock
 	}
 }
 
 // grantLocks serves the waiting lock requests, and returns the prepares of the direct ones.
-func (r *Replica) grantLocks(h raftstore.Handle) (prepares []*Prepare) {
-	r.ev.left = r.lim.TurnKeysMax
-	fence := r.fence
-	if r.cfg.Mutants.NoLockFenceCheck {
+func (ld *leader) grantLocks(h raftstore.Handle) (prepares []*Prepare) {
+	ld.ev.left = ld.lim.TurnKeysMax
+	fence := ld.fence()
+	if ld.cfg.Mutants.NoLockFenceCheck {
 		fence = 0
 	}
-	granted, refused := r.locks.grant(grantRules{fence: fence, withKeys: r.withKeys, quiet: r.inflight.empty(), inFlight: r.inFlight, goesFirst: r.goesFirst, anyAge: r.cfg.Mutants.LocksAnyAge})
+	granted, refused := ld.locks.grant(grantRules{fence: fence, withKeys: ld.withKeys, quiet: ld.inflight.empty(), inFlight: ld.inFlight, goesFirst: ld.goesFirst, anyAge: ld.cfg.Mutants.LocksAnyAge})
 	for _, l := range refused {
 		l.reply(regionpb.LockGrant{}, regionpb.ErrorOf(l.refused))
 	}
 	for _, l := range granted {
 		if l.freeze != nil {
-			r.proposeFreeze(h, l)
+			ld.proposeFreeze(h, l)
 			continue
 		}
 		if l.split != nil {
-			r.proposeSplit(h, l)
+			ld.proposeSplit(h, l)
 			continue
 		}
 		for i := range l.spans {
-			if l.spans[i].Exclusive && !r.cfg.Mutants.LeaseTokensStay {
-				r.ev.leases.revokeToken(l.spans[i].Lease)
+			if l.spans[i].Exclusive && !ld.cfg.Mutants.LeaseTokensStay {
+				ld.ev.leases.revokeToken(l.spans[i].Lease)
 			}
 		}
 		if l.direct != nil {
-			if p := r.evaluateDirect(l); p != nil {
+			if p := ld.evaluateDirect(l); p != nil {
 				prepares = append(prepares, p)
 			}
 			continue
 		}
-		l.reply(r.granted(l), nil)
+		l.reply(ld.granted(l), nil)
 		l.reply = nil
 	}
-	if r.ev.err != nil {
-		r.fail(fmt.Errorf("granting locks: %w", r.ev.err))
+	if ld.ev.err != nil {
+		ld.err = fmt.Errorf("granting locks: %w", ld.ev.err)
 	}
 	return prepares
 }
 
-func (r *Replica) takeLock(q *Lock) {
-	if q.Term != 0 && q.Term != r.role.Term && !r.cfg.Mutants.LeaseAnyTerm {
+func (ld *leader) takeLock(q *Lock) {
+	if q.Term != 0 && q.Term != ld.role.Term && !ld.cfg.Mutants.LeaseAnyTerm {
 		q.Reply(regionpb.LockGrant{}, regionpb.ErrorOf(regionpb.LeaseTermOver))
 		return
 	}
-	d := r.pos.Descriptor
+	d := ld.pos().Descriptor
 	if q.Epoch != 0 && q.Epoch != d.Epoch ||
 		slices.ContainsFunc(q.Spans, func(s regionpb.LockSpan) bool { return s.Lease == 0 && !d.Span.Covers(s.Span) }) {
 		q.Reply(regionpb.LockGrant{}, &regionpb.Error{Code: regionpb.EpochMismatch, Descriptor: &d})
 		return
 	}
-	if r.locks.len() >= r.lim.LocksMax {
+	if ld.locks.len() >= ld.lim.LocksMax {
 		q.Reply(regionpb.LockGrant{}, regionpb.ErrorOf(regionpb.TooManyRequests))
 		return
 	}
-	if !r.locks.request(&lock{attempt: q.Attempt, age: q.Age, owner: q.Owner, since: r.clock, spans: q.Spans, heads: q.Heads, now: q.Now, fence: q.Fence, direct: q.direct, ahead: q.ahead, reply: q.Reply}) {
+	if !ld.locks.request(&lock{attempt: q.Attempt, age: q.Age, owner: q.Owner, since: ld.clock, spans: q.Spans, heads: q.Heads, now: q.Now, fence: q.Fence, direct: q.direct, ahead: q.ahead, reply: q.Reply}) {
 		q.Reply(regionpb.LockGrant{}, regionpb.ErrorOf(regionpb.LockLost))
 	}
 }
 
-func (r *Replica) takeRelease(attempt pdpb.AttemptID) {
-	if l := r.locks.cancel(attempt); l != nil {
+func (ld *leader) takeRelease(attempt pdpb.AttemptID) {
+	if l := ld.locks.cancel(attempt); l != nil {
 		l.reply(regionpb.LockGrant{}, regionpb.ErrorOf(regionpb.LockLost))
 	}
-	// Whoever is not the owner frees nothing (A3), and what is in the log ends by a decision only.
-	if l := r.locks.find(attempt); l != nil && l.state == lockGranted {
-		r.locks.release(attempt)
+	// A release frees only the attempt's own lock (A3). Once its prepare is in the log, only a decision does.
+	if l := ld.locks.find(attempt); l != nil && l.state == lockGranted {
+		ld.locks.release(attempt)
 	}
 }
 
-// ownerDown ends what a lost coordinator left here; a part that is prepared need not wait before it
-// asks for an abort (T6).
-func (r *Replica) ownerDown(store raftid.StoreID) {
-	for _, attempt := range r.locks.ownedBy(store) {
-		r.takeRelease(attempt)
-		if l := r.locks.find(attempt); l != nil && l.state >= lockProposed && r.cfg.Abort != nil {
-			r.cfg.Abort(attempt)
+// ownerDown serves OwnerDown. It asks for aborts at once, without the usual wait (T6).
+func (ld *leader) ownerDown(store raftid.StoreID) {
+	for _, attempt := range ld.locks.ownedBy(store) {
+		ld.takeRelease(attempt)
+		if l := ld.locks.find(attempt); l != nil && l.state >= lockProposed && ld.cfg.Abort != nil {
+			ld.cfg.Abort(attempt)
 		}
 	}
 }
 
-// Locks prints who holds and who waits for what. For the group's owner.
-func (r *Replica) Locks() string { return r.locks.String() }
+// Locks lists the holders and waiters of locks. Only the group's owner may call it.
+func (r *Replica) Locks() string { return r.leader.locks.String() }
 
-// inFlight says whether a lock on spans has to wait for what is evaluated and not applied.
-func (r *Replica) inFlight(spans []regionpb.LockSpan) bool {
-	if r.ev.err != nil {
-		return true // what is attached to a lease is not known
+// inFlight reports whether a lock on spans must wait for writes that are evaluated and not applied.
+func (ld *leader) inFlight(spans []regionpb.LockSpan) bool {
+	if ld.ev.err != nil {
+		return true // a lease's keys could not be read
 	}
 	for i := range spans {
-		if l := spans[i].Lease; l == 0 && r.ov.any(spans[i].Span) || l != 0 && r.ov.leasePending(r.pos.Descriptor.Span.Start, l, spans[i].Exclusive) {
+		if l := spans[i].Lease; l == 0 && ld.ov.any(spans[i].Span) || l != 0 && ld.ov.leasePending(ld.pos().Descriptor.Span.Start, l, spans[i].Exclusive) {
 			return true
 		}
 	}
 	return false
 }
 
-// goesFirst says whether the n-th waiter, for a lock on spans, has to wait for a command that has
-// waited long enough.
-func (r *Replica) goesFirst(spans []regionpb.LockSpan, n int) bool {
+// goesFirst reports whether the n-th waiter, which wants a lock on spans, must yield to a write that has waited long.
+func (ld *leader) goesFirst(spans []regionpb.LockSpan, n int) bool {
 	var set spanSet
-	for made, i := false, 0; i < len(r.queue); i++ {
-		if w := r.queue[i]; r.aged(w) {
+	for made, i := false, 0; i < len(ld.queue); i++ {
+		if w := ld.queue[i]; ld.aged(w) {
 			if !made {
 				set, made = newSpanSet(spans), true
 			}
-			if set.conflicts(w.spans()) && r.waitersBefore(w) <= n {
+			if set.conflicts(w.spans()) && ld.waitersBefore(w) <= n {
 				return true
 			}
 		}
@@ -326,7 +285,7 @@ func (r *Replica) goesFirst(spans []regionpb.LockSpan, n int) bool {
 	return false
 }
 
-// spans are what a write conflicts with, made once.
+// spans returns the keys and leases that a write uses, and caches them.
 func (w *Write) spans() []regionpb.LockSpan {
 	if w.locks == nil && w.Lease != nil {
 		w.locks = leaseLocks(w.Lease)
@@ -336,64 +295,58 @@ func (w *Write) spans() []regionpb.LockSpan {
 	return w.locks
 }
 
-func (r *Replica) aged(w *Write) bool { return r.clock-w.since > r.lim.StandBackTicks }
+func (ld *leader) aged(w *Write) bool { return ld.clock-w.since > ld.lim.StandBackTicks }
 
-// waitersBefore returns how many waiters a command stands back for.
-func (r *Replica) waitersBefore(w *Write) int {
+// waitersBefore returns how many of the waiters for locks go before a write.
+func (ld *leader) waitersBefore(w *Write) int {
 	switch {
-	case !r.aged(w):
-		return len(r.locks.waiting)
-	case r.cfg.Mutants.AgedGoFirst:
+	case !ld.aged(w):
+		return len(ld.locks.waiting)
+	case ld.cfg.Mutants.AgedGoFirst:
 		return 0
 	}
-	return r.locks.before(w.since)
+	return ld.locks.before(w.since)
 }
 
-// blocked says whether a command has to wait for an attempt over several regions.
-func (r *Replica) blocked(w *Write) bool {
-	if r.locks.empty() {
+// blocked reports whether a write must wait for a lock of a transaction over several regions.
+func (ld *leader) blocked(w *Write) bool {
+	if ld.locks.empty() {
 		return false
 	}
 	spans := w.spans()
-	if r.cfg.Mutants.LeaseNoLock && w.Txn != nil {
+	if ld.cfg.Mutants.LeaseNoLock && w.Txn != nil {
 		spans = slices.DeleteFunc(slices.Clone(spans), func(s regionpb.LockSpan) bool { return s.Lease != 0 })
 	}
 	if w.Lease != nil && w.Lease.Op == regionpb.LeaseRevoke {
 		// Which keys it deletes may change while it waits.
-		spans, _ = r.withKeys(spans)
+		spans, _ = ld.withKeys(spans)
 	}
-	return r.locks.inFront(spans, r.waitersBefore(w))
-}
-
-// deciding is a prepare that was proposed here and waits for its decision.
-type deciding struct {
-	attempt pdpb.AttemptID
-	reply   func(mvcc.Revision, error)
+	return ld.locks.inFront(spans, ld.waitersBefore(w))
 }
 
 // proposePrepares puts the first of some prepares into one entry and proposes it in the same step.
-// It returns how many it took care of, 0 when nothing can be proposed now.
-func (r *Replica) proposePrepares(h raftstore.Handle, list []*Prepare) (taken int) {
-	if r.full() || r.held != nil {
+// It returns how many it has proposed or refused, which is 0 if nothing can be proposed now.
+func (ld *leader) proposePrepares(h raftstore.Handle, list []*Prepare) (taken int) {
+	if ld.full() || ld.held != nil {
 		return 0
 	}
-	p := &proposal{index: h.LastIndex() + 1, term: r.role.Term}
-	e := regionpb.Entry{Term: p.term, Index: p.index, Fence: r.fence}
+	p := &proposal{index: h.LastIndex() + 1, term: ld.role.Term}
+	e := regionpb.Entry{Term: p.term, Index: p.index, Fence: ld.fence()}
 	bytes, bytesPrepared := 0, 0
-	for i := range r.pos.Prepared {
-		bytesPrepared += len(r.pos.Prepared[i].Encoded())
+	for i := range ld.pos().Prepared {
+		bytesPrepared += len(ld.pos().Prepared[i].Encoded())
 	}
 	var used []*lock
 	for _, q := range list {
-		if len(e.Prepares) >= r.lim.EntryCommandsMax || (bytes >= r.lim.EntryBytesMax && bytes > 0) {
+		if len(e.Prepares) >= ld.lim.EntryCommandsMax || (bytes >= ld.lim.EntryBytesMax && bytes > 0) {
 			break
 		}
 		taken++
-		l := r.locks.find(cmp.Or(q.Request.LockedAs, q.Request.Attempt))
-		if m := &r.cfg.Mutants; (m.NoLockCheck || m.RenameAnyLock && q.Request.LockedAs != 0) && (l == nil || l.id != q.Request.Lock) {
+		l := ld.locks.find(cmp.Or(q.Request.LockedAs, q.Request.Attempt))
+		if m := &ld.cfg.Mutants; (m.NoLockCheck || m.RenameAnyLock && q.Request.LockedAs != 0) && (l == nil || l.id != q.Request.Lock) {
 			l = &lock{attempt: q.Request.Attempt, id: q.Request.Lock, state: lockGranted}
 		}
-		// T1: what the coordinator read is what is here only if the lock was held all the time.
+		// The coordinator's reads are still valid only if it has held the lock ever since (T1).
 		if l == nil || l.state != lockGranted || l.id != q.Request.Lock {
 			q.Reply(0, regionpb.ErrorOf(regionpb.LockLost))
 			continue
@@ -402,13 +355,13 @@ func (r *Replica) proposePrepares(h raftstore.Handle, list []*Prepare) (taken in
 		x := regionpb.Prepared{Attempt: l.attempt, Participants: q.Request.Participants, Locks: l.spans,
 			Effects: q.Request.Effects, Subs: q.Request.Subs, Records: q.Request.Records}
 		size, refusal := len(x.Encoded()), regionpb.Code(0)
-		if size > r.lim.CommandBytesMax {
+		if size > ld.lim.CommandBytesMax {
 			refusal = regionpb.TooLarge
-		} else if bytesPrepared+bytes+size > r.lim.PreparedBytesMax && bytesPrepared+bytes > 0 {
+		} else if bytesPrepared+bytes+size > ld.lim.PreparedBytesMax && bytesPrepared+bytes > 0 {
 			refusal = regionpb.TooManyRequests
 		}
 		if refusal != 0 {
-			r.locks.release(l.attempt) // the attempt never commits: others need not wait until its lock runs out
+			ld.locks.release(l.attempt) // the attempt never commits: others need not wait until its lock runs out
 			q.Reply(0, regionpb.ErrorOf(refusal))
 			continue
 		}
@@ -421,118 +374,15 @@ func (r *Replica) proposePrepares(h raftstore.Handle, list []*Prepare) (taken in
 	if len(e.Prepares) == 0 {
 		return taken
 	}
-	e.Seals = r.in.Seals(r.sealed+1, r.lim.SealsMax)
+	e.Seals = ld.nextSeals()
 	p.bytes = bytes + 256*len(e.Prepares)
 	p.participants = e.Prepares[0].Participants
-	if !r.propose(h, p, &e) {
-		// Dropped for certain (E1). The role is about to change, or raft has too much in flight;
-		// either way these are certainly not prepared.
+	if !ld.propose(h, p, &e) {
+		// The role is about to change, or Raft has too much in flight. These are certainly not prepared (E1).
 		for i, l := range used {
-			r.locks.release(l.attempt)
+			ld.locks.release(l.attempt)
 			p.prepares[i].reply(0, regionpb.ErrorOf(regionpb.LockLost))
 		}
 	}
 	return taken
-}
-
-// applyPrepares makes the prepares of an entry part of the position.
-func (r *Replica) applyPrepares(e *regionpb.Entry, p *proposal) error {
-	if p != nil && len(p.prepares) != len(e.Prepares) {
-		return fmt.Errorf("%w: entry %d has %d prepares, %d were proposed", ErrDiverged, e.Index, len(e.Prepares), len(p.prepares))
-	}
-	if n := len(e.Prepares); n > 0 {
-		r.copyPrepared(n)
-	}
-	for i := range e.Prepares {
-		x := e.Prepares[i]
-		j, ok := r.prepared(x.Attempt)
-		if ok {
-			return fmt.Errorf("%w: attempt %d is prepared twice", ErrDiverged, x.Attempt)
-		}
-		r.pos.Prepared = slices.Insert(r.pos.Prepared, j, x)
-		if pdpb.IsFreeze(x.Participants) {
-			r.applyFreeze(e.Index)
-		}
-		if l := r.locks.find(x.Attempt); l != nil {
-			l.state, l.ticks = lockPrepared, 0
-		}
-		if p != nil {
-			r.deciding = append(r.deciding, p.prepares[i])
-		}
-	}
-	return nil
-}
-
-// copyPrepared makes the prepared set safe to change: published positions share the old slice.
-func (r *Replica) copyPrepared(room int) {
-	r.pos.Prepared = append(make([]regionpb.Prepared, 0, len(r.pos.Prepared)+room), r.pos.Prepared...)
-}
-
-func (r *Replica) prepared(attempt pdpb.AttemptID) (int, bool) {
-	return slices.BinarySearchFunc(r.pos.Prepared, attempt, func(p regionpb.Prepared, id pdpb.AttemptID) int { return cmp.Compare(p.Attempt, id) })
-}
-
-// applyDecisions ends attempts, after the item's entries (P3).
-func (r *Replica) applyDecisions(batch mvcc.Batch, it *pdpb.Item) (bytes int, err error) {
-	if len(it.Decisions) > 0 {
-		r.copyPrepared(0)
-	}
-	for _, d := range it.Decisions {
-		i, ok := r.prepared(d.Attempt)
-		if !ok && r.cfg.Mutants.DecisionsFirst {
-			continue
-		}
-		if !ok {
-			return 0, fmt.Errorf("%w: item %d decides attempt %d, which is not prepared here (P3)", ErrDiverged, it.N, d.Attempt)
-		}
-		p := r.pos.Prepared[i]
-		if d.Commit && len(p.Effects) > 0 {
-			subs := p.Subs
-			if r.cfg.Mutants.LocalOrdinals {
-				subs = nil
-			}
-			if err := r.putEffects(batch, p.Effects, subs, d.Rev, false); err != nil {
-				return 0, err
-			}
-			bytes += len(p.Encoded())
-			r.count(func(s *Stats) { s.Writes++; s.Crossed++ })
-		}
-		if d.Commit {
-			if err := r.putRecords(batch, p.Records); err != nil {
-				return 0, err
-			}
-		}
-		if f := r.cfg.Observer.Decided; f != nil {
-			p := p // only this copy escapes
-			if d.Commit && p.Bulk() {
-				if p, err = r.expanded(&p, d.Rev); err != nil {
-					return 0, err
-				}
-			}
-			f(it, &p, d)
-		}
-		r.pos.Prepared = slices.Delete(r.pos.Prepared, i, i+1)
-		r.locks.release(d.Attempt)
-		for k := range r.deciding {
-			if w := r.deciding[k]; w.attempt == d.Attempt {
-				a := answer{prepare: w.reply, rev: d.Rev}
-				if !d.Commit {
-					a.err = regionpb.ErrorOf(regionpb.Aborted)
-				}
-				r.reply(a)
-				r.deciding = slices.Delete(r.deciding, k, k+1)
-				break
-			}
-		}
-	}
-	return bytes, nil
-}
-
-// failDeciding tells coordinators that they will not hear here what became of their prepares.
-func (r *Replica) failDeciding() {
-	list := r.deciding
-	r.deciding = nil
-	for _, w := range list {
-		w.reply(0, regionpb.ErrorOf(regionpb.Unknown))
-	}
 }

@@ -12,26 +12,13 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/mvcc"
-	"braid/pd/pdpb"
 	"braid/region/keycount"
 	"braid/region/regionpb"
-	"braid/router/stage"
 )
 
-// appliedWaiter waits until an item, an index or a cut is applied. Whoever waits does so on its
-// own goroutine; apply closes woken.
-type appliedWaiter struct {
-	item, index uint64
-	cut         pdpb.Cut
-	rev         mvcc.Revision
-	whileOwn    bool // the wait also ends with single-group mode
-	woken       chan struct{}
-}
-
-// Read reads the region at a revision (S3). Any goroutine, any replica; it waits, until ctx ends,
-// for this replica to be complete through the cut that the request names. Replies are bounded;
-// their error is a *regionpb.Error, ctx's, or the engine's.
-func (r *Replica) Read(ctx context.Context, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+// Read reads the region at a revision, on any replica (S3). It first waits until the replica is resolved through the
+// request's cut. Responses are bounded. The error is a *regionpb.Error, ctx's, or the engine's.
+func (r *reader) Read(ctx context.Context, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
 	if !r.completeFor(req) {
 		if err := r.awaitComplete(ctx, req.Cut); err != nil {
 			return nil, err
@@ -44,8 +31,8 @@ func (r *Replica) Read(ctx context.Context, req *regionpb.ReadRequest) (*regionp
 	return resp, err
 }
 
-// TryRead is Read for who cannot wait: NotComplete when this replica is not complete yet.
-func (r *Replica) TryRead(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+// TryRead is Read, except that it fails with NotComplete where Read would wait.
+func (r *reader) TryRead(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
 	if !r.completeFor(req) {
 		return nil, regionpb.ErrorOf(regionpb.NotComplete)
 	}
@@ -54,110 +41,9 @@ func (r *Replica) TryRead(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 
 var errAbandoned = regionpb.ErrorOf(regionpb.Abandoned)
 
-// ResolvedThrough reports whether the replica has applied all of its region's entries through a cut. Any goroutine.
-func (r *Replica) ResolvedThrough(cut pdpb.Cut) bool {
-	return r.completeFor(&regionpb.ReadRequest{Cut: cut})
-}
-
-// completeFor says whether everything of this region that was ordered at or before the request's
-// cut is applied here: either it has been found so before, or the stream says so for its mark and
-// its newest item of then is applied (S2).
-func (r *Replica) completeFor(req *regionpb.ReadRequest) bool {
+func (r *reader) readNow(req *regionpb.ReadRequest, done <-chan struct{}) (*regionpb.ReadResponse, error) {
 	r.mu.Lock()
-	through, item, held := r.mu.through, r.mu.applied.Item, r.mu.wanted-1
-	r.mu.Unlock()
-	if req.Cut <= through {
-		return true
-	}
-	if r.cfg.Order == nil {
-		return false
-	}
-	if m := r.cfg.Mutants.StoreMark; m != nil {
-		return m().Cut >= req.Cut && item >= held
-	}
-	mark, newest, ok := r.cfg.Order.State(r.id)
-	if r.cfg.Mutants.LRevision {
-		return ok && mark.Rev >= req.Rev && item >= newest
-	}
-	return ok && mark.Cut >= req.Cut && item >= newest
-}
-
-// awaitComplete waits for what completeFor wants.
-func (r *Replica) awaitComplete(ctx context.Context, cut pdpb.Cut) error {
-	defer stage.Begin(ctx, stage.CatchUp).End()
-	if r.cfg.Orderer != nil {
-		// Single-group: the cut is this group's own, and applying it is completeness.
-		err := r.awaitApplied(ctx, appliedWaiter{cut: cut, whileOwn: true})
-		if err != nil || r.completeFor(&regionpb.ReadRequest{Cut: cut}) {
-			return err
-		}
-	}
-	if err := r.cfg.Order.WaitMark(ctx, r.id, cut); err != nil {
-		if ctx.Err() != nil {
-			return err
-		}
-		return regionpb.ErrorOf(regionpb.NotComplete) // the stream has stopped
-	}
-	mark, newest, ok := r.cfg.Order.State(r.id)
-	if !ok || mark.Cut < cut {
-		return regionpb.ErrorOf(regionpb.NotComplete) // unsubscribed since
-	}
-	return r.awaitApplied(ctx, appliedWaiter{item: newest})
-}
-
-// WaitRevision waits until this replica has applied a revision of its own, or, if it has an Orderer, the
-// conversion to multi-group mode. Any goroutine.
-func (r *Replica) WaitRevision(ctx context.Context, rev mvcc.Revision) error {
-	return r.awaitApplied(ctx, appliedWaiter{rev: rev, whileOwn: r.cfg.Orderer != nil})
-}
-
-// awaitApplied waits on the caller's goroutine until w is reached.
-func (r *Replica) awaitApplied(ctx context.Context, w appliedWaiter) error {
-	r.mu.Lock()
-	if r.mu.stopped {
-		r.mu.Unlock()
-		return ErrStopped
-	}
-	if r.mu.reached(&w) {
-		r.mu.Unlock()
-		return nil
-	}
-	w.woken = make(chan struct{})
-	r.mu.waiters = append(r.mu.waiters, w)
-	r.mu.Unlock()
-	select {
-	case <-w.woken:
-	case <-ctx.Done():
-		r.forget(w.woken)
-		return ctx.Err()
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.mu.stopped {
-		return ErrStopped
-	}
-	return nil
-}
-
-func (s *shared) reached(w *appliedWaiter) bool {
-	return w.whileOwn && !s.own ||
-		s.applied.Item >= w.item && s.applied.Index >= w.index && s.through >= w.cut && s.applied.Revision >= w.rev
-}
-
-func (r *Replica) forget(woken chan struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for i := range r.mu.waiters {
-		if r.mu.waiters[i].woken == woken {
-			r.mu.waiters = append(r.mu.waiters[:i], r.mu.waiters[i+1:]...)
-			return
-		}
-	}
-}
-
-func (r *Replica) readNow(req *regionpb.ReadRequest, done <-chan struct{}) (*regionpb.ReadResponse, error) {
-	r.mu.Lock()
-	err, now, peers := r.mu.checkOwner(req.Span), r.mu.vouched, len(r.mu.applied.Descriptor.Peers)
+	err, now, peers := r.mu.checkOwner(req.Span), r.mu.resolved, len(r.mu.applied.Descriptor.Peers)
 	r.mu.Unlock()
 	if err != nil {
 		return nil, err
@@ -190,7 +76,7 @@ func (r *Replica) readNow(req *regionpb.ReadRequest, done <-chan struct{}) (*reg
 	// if it is not above rev now, nothing that was read can have been removed (C1).
 	if rev < floor {
 		if req.Rev <= 0 {
-			// A snapshot is being installed: nobody asked for what is compacted.
+			// The request named no revision, so it is not at fault: a snapshot is being installed.
 			return nil, regionpb.ErrorOf(regionpb.NotComplete)
 		}
 		return nil, regionpb.ErrorOf(regionpb.Compacted)
@@ -201,7 +87,7 @@ func (r *Replica) readNow(req *regionpb.ReadRequest, done <-chan struct{}) (*reg
 
 // readAt reads applied state at rev; nothing is applied between resolved and rev. Counts use resolved, so that a
 // request ahead of its cut cannot leave a wrong count in the cache (S7).
-func (r *Replica) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision, done <-chan struct{}) (*regionpb.ReadResponse, error) {
+func (r *reader) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision, done <-chan struct{}) (*regionpb.ReadResponse, error) {
 	if req.Leases || req.Lease != 0 || len(req.Of) > 0 {
 		return r.readLeases(req)
 	}
@@ -281,7 +167,7 @@ func (s *pageScan) visit(v *mvcc.Version) bool {
 const getsDiskTime = 2 * time.Millisecond
 
 // readKeys reads single keys.
-func (r *Replica) readKeys(req *regionpb.ReadRequest, rev mvcc.Revision, bytesMax int64) (*regionpb.ReadResponse, error) {
+func (r *reader) readKeys(req *regionpb.ReadRequest, rev mvcc.Revision, bytesMax int64) (*regionpb.ReadResponse, error) {
 	for _, key := range req.Keys {
 		if !req.Span.Contains(key) {
 			return nil, fmt.Errorf("region %d: key %q is not in the span %v that was asked for", r.id, key, req.Span)

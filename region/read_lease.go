@@ -12,9 +12,8 @@ import (
 	"braid/region/regionpb"
 )
 
-// readLeases reads records of leases from applied state, they have no revision; or the keys that were
-// attached to a lease at a revision.
-func (r *Replica) readLeases(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+// readLeases reads either lease records, which have no history, or the keys that were attached to a lease at a revision.
+func (r *reader) readLeases(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
 	resp := &regionpb.ReadResponse{}
 	bytesMax := int64(r.lim.ReadBytesMax)
 	if req.MaxBytes > 0 {
@@ -25,7 +24,7 @@ func (r *Replica) readLeases(req *regionpb.ReadRequest) (*regionpb.ReadResponse,
 	}
 	var page kvPage
 	var size int64
-	// take adds one thing that lies at a place, which no other does, unless the page is full.
+	// take adds a key-value unless the page is full. at is its unique position, where the next page would resume.
 	take := func(at, key, value []byte) bool {
 		if len(page.kvs) > 0 && (size >= bytesMax || len(page.kvs) >= r.lim.ReadKeysMax) {
 			resp.More, resp.Resume = true, bytes.Clone(at)
@@ -79,9 +78,9 @@ func (r *Replica) readLeases(req *regionpb.ReadRequest) (*regionpb.ReadResponse,
 	return resp, nil
 }
 
-// readLeasesOf reads the records of leases, or the keys of a span that are attached to them, from applied
-// state. A page that is full ends with the last lease that has its whole answer on it.
-func (r *Replica) readLeasesOf(req *regionpb.ReadRequest, bytesMax int64) (*regionpb.ReadResponse, error) {
+// readLeasesOf reads the current records of some leases, or their current keys in a span. A full page ends with the last
+// lease that fits whole.
+func (r *reader) readLeasesOf(req *regionpb.ReadRequest, bytesMax int64) (*regionpb.ReadResponse, error) {
 	resp := &regionpb.ReadResponse{Count: int64(len(req.Of))}
 	var page kvPage
 	var size int64
@@ -139,7 +138,7 @@ func (r *Replica) readLeasesOf(req *regionpb.ReadRequest, bytesMax int64) (*regi
 // it stopped, if it did before the end. The engine's index says what is attached now; what has changed
 // since the revision is looked up in history, so that regions that are read one after another, while
 // keys move between leases, together show one revision. Without a revision, the index is enough.
-func (r *Replica) attachedAt(lease int64, span mvcc.Span, rev mvcc.Revision, bytesMax int64) (keys [][]byte, resume []byte, err error) {
+func (r *reader) attachedAt(lease int64, span mvcc.Span, rev mvcc.Revision, bytesMax int64) (keys [][]byte, resume []byte, err error) {
 	err = r.cfg.Engine.Attached([]int64{lease}, span, func(_ int64, key []byte) bool {
 		if len(keys) == r.lim.ReadKeysMax || bytesMax <= 0 {
 			resume = bytes.Clone(key)
@@ -191,7 +190,7 @@ func (r *Replica) attachedAt(lease int64, span mvcc.Span, rev mvcc.Revision, byt
 }
 
 // scanAttached is attachedAt without the index, for when much has changed. next is where the page after span begins.
-func (r *Replica) scanAttached(lease int64, span mvcc.Span, rev mvcc.Revision, next []byte) (keys [][]byte, resume []byte, err error) {
+func (r *reader) scanAttached(lease int64, span mvcc.Span, rev mvcc.Revision, next []byte) (keys [][]byte, resume []byte, err error) {
 	size := 0
 	err = r.cfg.Engine.Scan(span, rev, mvcc.ScanOptions{LeasesOnly: true}, func(v *mvcc.Version) bool {
 		if size >= r.lim.ReadBytesMax {

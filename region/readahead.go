@@ -23,7 +23,7 @@ const (
 // Metadata goes into Recent. A value travels with its write, and counts only if Recent has the same version at the
 // evaluation. Evaluation reads whatever is missing, so no outcome depends on a ReadAhead.
 type ReadAhead struct {
-	r     *Replica
+	m     *mailbox
 	term  recentTerm
 	write *Write // nil for a lock, which waits in the lock table, where a release finds it
 	keys  []aheadKey
@@ -43,30 +43,30 @@ type aheadKey struct {
 
 // aheadPlan collects a request's cold keys. It allocates nothing until it finds one.
 type aheadPlan struct {
-	r     *Replica
+	m     *mailbox
 	term  recentTerm // zero if nothing is read ahead
 	ahead *ReadAhead
 }
 
-func (r *Replica) planAhead() aheadPlan {
-	if term := r.ev.recent.shared.Load(); term != 0 && r.cfg.ReadAhead != nil {
-		return aheadPlan{r: r, term: recentTerm{r.cfg.Recent, term}}
+func (m *mailbox) planAhead() aheadPlan {
+	if term := m.recentTerm.Load(); term != 0 && m.cfg.ReadAhead != nil {
+		return aheadPlan{m: m, term: recentTerm{m.cfg.Recent, term}}
 	}
 	return aheadPlan{}
 }
 
-// aheadOfWrite returns nil if the write needs no read. Any goroutine.
-func (r *Replica) aheadOfWrite(w *Write) *ReadAhead {
-	p := r.planAhead()
+// aheadOfWrite returns nil if the write needs no read.
+func (m *mailbox) aheadOfWrite(w *Write) *ReadAhead {
+	p := m.planAhead()
 	if p.txn(w.Txn); p.ahead != nil {
 		p.ahead.write = w
 	}
 	return p.ahead
 }
 
-// aheadOfLock returns nil if the grant needs no read. Any goroutine.
-func (r *Replica) aheadOfLock(l *Lock) *ReadAhead {
-	p := r.planAhead()
+// aheadOfLock returns nil if the grant needs no read.
+func (m *mailbox) aheadOfLock(l *Lock) *ReadAhead {
+	p := m.planAhead()
 	if l.direct != nil {
 		p.txn(&l.direct.txn)
 	} else if l.Heads {
@@ -114,7 +114,7 @@ func (p *aheadPlan) add(key, end []byte, value bool) {
 		return
 	}
 	if p.ahead == nil {
-		p.ahead = &ReadAhead{r: p.r, term: p.term}
+		p.ahead = &ReadAhead{m: p.m, term: p.term}
 		p.ahead.keys = p.ahead.room[:0]
 	}
 	p.ahead.keys = append(p.ahead.keys, aheadKey{key: key, reserved: reserved, value: value})
@@ -136,7 +136,7 @@ func (a *ReadAhead) Read() {
 			return
 		}
 		k := &a.keys[i]
-		v, err := readNewest(a.r.cfg.Engine, k.key, k.value)
+		v, err := readNewest(a.m.cfg.Engine, k.key, k.value)
 		if err != nil {
 			return // evaluation repeats the read, and stops the replica if it fails again
 		}
@@ -150,30 +150,14 @@ func (a *ReadAhead) Read() {
 
 // Finish lets the request go on. It must be called exactly once, and does not block.
 func (a *ReadAhead) Finish() {
-	r := a.r
+	m := a.m
 	for i := range a.keys {
 		if k := &a.keys[i]; k.read && k.reserved.ticket != 0 {
-			a.term.fill(k.reserved, &k.version, r.cfg.Mutants.AheadUnreserved)
+			a.term.fill(k.reserved, &k.version, m.cfg.Mutants.AheadUnreserved)
 		}
 	}
 	a.finished.Store(true)
-	w := a.write
-	r.mu.Lock()
-	stopped := r.mu.stopped
-	if w != nil && !stopped {
-		if r.mu.queueBytes+a.valueBytes <= r.lim.QueueBytesMax {
-			w.ahead, w.size, r.mu.queueBytes = a, w.size+a.valueBytes, r.mu.queueBytes+a.valueBytes
-		}
-		r.mu.inbox = append(r.mu.inbox, w)
-	}
-	wake := !stopped && (w == nil || len(r.mu.inbox) == 1)
-	r.mu.Unlock()
-	if wake {
-		r.cfg.Wake()
-	} else if w != nil && stopped {
-		r.leftQueue(1, w.size)
-		w.Reply(nil, ErrStopped)
-	}
+	m.finishAhead(a)
 }
 
 // running is false for nil.
@@ -187,7 +171,7 @@ func (e *evaluator) readEarlier(key []byte) (pending, bool) {
 	}
 	p, ok := e.recent.get(key)
 	p.value = k.version.Value
-	return p, ok && (p.mod.rev == k.version.Mod && p.version == k.version.Version || e.ahead.r.cfg.Mutants.AheadAnyValue)
+	return p, ok && (p.mod.rev == k.version.Mod && p.version == k.version.Version || e.ahead.m.cfg.Mutants.AheadAnyValue)
 }
 
 // readNewest reads a key's newest version, which is zero if there is none.

@@ -87,7 +87,7 @@ func (h *aheadHost) do(w Write) *writeResult {
 
 func (h *aheadHost) evict() {
 	for _, key := range []string{"w", "x", "y", "yy"} {
-		h.r.ev.recent.note(&mvcc.Version{Key: []byte(key)})
+		h.r.leader.ev.recent.note(&mvcc.Version{Key: []byte(key)})
 	}
 }
 
@@ -213,8 +213,8 @@ func TestWriteIsRefusedAfterItsReads(t *testing.T) {
 		if job.Finish(); want == regionpb.NotLeader {
 			h.work()
 		}
-		if !errors.Is(res.err, regionpb.ErrorOf(want)) || h.r.mu.queueCount != 0 || h.r.mu.queueBytes != 0 {
-			t.Errorf("%v, want %v; %d writes of %d bytes are queued", res.err, want, h.r.mu.queueCount, h.r.mu.queueBytes)
+		if !errors.Is(res.err, regionpb.ErrorOf(want)) || h.r.mailbox.mu.queueCount != 0 || h.r.mailbox.mu.queueBytes != 0 {
+			t.Errorf("%v, want %v; %d writes of %d bytes are queued", res.err, want, h.r.mailbox.mu.queueCount, h.r.mailbox.mu.queueBytes)
 		}
 	}
 }

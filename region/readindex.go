@@ -10,11 +10,10 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
-	"braid/region/regionpb"
 )
 
-// readIndexer batches questions for a confirmed quorum: one ReadIndex of raft at a time, and whoever
-// comes while it is on its way takes the next. It belongs to the group's owner.
+// readIndexer batches requests to confirm the quorum. One ReadIndex is in flight at a time, and requests that
+// come meanwhile share the next. It belongs to the group's owner.
 type readIndexer struct {
 	seq uint64
 	ctx []byte // of the request on its way
@@ -41,7 +40,7 @@ const readIndexRetryTicks = 10
 // everything acknowledged before the call (S1). Any goroutine.
 func (r *Replica) ReadPoint(ctx context.Context) (pdpb.ReadPoint, error) {
 	answered := make(chan readIndexResult, 1)
-	r.readIndex(func(res readIndexResult) { answered <- res })
+	r.mailbox.addRead(func(res readIndexResult) { answered <- res })
 	var res readIndexResult
 	select {
 	case res = <-answered:
@@ -51,24 +50,17 @@ func (r *Replica) ReadPoint(ctx context.Context) (pdpb.ReadPoint, error) {
 	if res.err != nil {
 		return pdpb.ReadPoint{}, res.err
 	}
-	if err := r.awaitApplied(ctx, appliedWaiter{index: res.index}); err != nil {
+	if err := r.reader.awaitApplied(ctx, appliedWaiter{index: res.index}); err != nil {
 		return pdpb.ReadPoint{}, err
 	}
 	p, _ := r.PointAt(res.index)
 	return p, nil
 }
 
-// ReadIndex is the first half of ReadPoint for who cannot wait: done is called once, by the group's
+// ReadIndex is the first half of ReadPoint for callers that cannot wait: done is called once, by the group's
 // owner, with the index whose PointAt is the point. Any goroutine.
 func (r *Replica) ReadIndex(done func(index uint64, err error)) {
-	r.readIndex(func(res readIndexResult) { done(res.index, res.err) })
-}
-
-// PointAt is the read point of this replica if it has applied index. Any goroutine.
-func (r *Replica) PointAt(index uint64) (pdpb.ReadPoint, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return pdpb.ReadPoint{Cut: r.mu.applied.Cut, Rev: r.mu.vouched, Floor: r.mu.floor, Fence: r.mu.applied.Fence}, r.mu.applied.Index >= index
+	r.mailbox.addRead(func(res readIndexResult) { done(res.index, res.err) })
 }
 
 // ConfirmLeader asks a quorum whether this replica leads. done is called once, by the group's owner,
@@ -76,33 +68,13 @@ func (r *Replica) PointAt(index uint64) (pdpb.ReadPoint, bool) {
 // there is a leader, and until a split that was committed at that moment is applied: it may have taken leases
 // away, and somebody else may keep their time already (L6). Any goroutine.
 func (r *Replica) ConfirmLeader(done func(term uint64, err error)) {
-	r.readIndex(func(res readIndexResult) {
-		if res.err == nil && r.in.splitsThrough(res.index) {
+	r.mailbox.addRead(func(res readIndexResult) {
+		if res.err == nil && r.applier.splitsThrough(res.index) {
 			r.ConfirmLeader(done)
 			return
 		}
 		done(res.term, res.err)
 	})
-}
-
-// readIndex has w told the answer to a ReadIndex that is sent after the call.
-func (r *Replica) readIndex(w readIndexWaiter) {
-	var refuse error
-	r.mu.Lock()
-	switch {
-	case r.mu.stopped:
-		refuse = ErrStopped
-	case len(r.mu.reads) >= r.lim.QueueCountMax:
-		refuse = regionpb.ErrorOf(regionpb.TooManyRequests)
-	default:
-		r.mu.reads = append(r.mu.reads, w)
-	}
-	r.mu.Unlock()
-	if refuse != nil {
-		w(readIndexResult{err: refuse})
-		return
-	}
-	r.cfg.Wake()
 }
 
 // readIndexContext names a request. No other request of the group may ever have the same name: raft
@@ -149,14 +121,14 @@ func (r *Replica) serveReadIndex(h raftstore.Handle, ticks int) {
 	if len(ri.waiting) > 0 && ri.age < readIndexRetryTicks {
 		return
 	}
-	if h.Leader() == 0 || (r.role.Leading && r.pos.Index < r.role.Open) {
+	if h.Leader() == 0 || (r.role.Leading && r.applier.position().Index < r.role.Open) {
 		return
 	}
-	if r.in.splitsThrough(h.Committed()) {
+	if r.applier.splitsThrough(h.Committed()) {
 		return // ConfirmLeader would have to ask again
 	}
 	var term uint64
-	if r.mayEvaluate(h) {
+	if r.leader.mayEvaluate(h) {
 		term = r.role.Term
 	}
 	if len(ri.waiting) > 0 && term == ri.term {
@@ -165,10 +137,7 @@ func (r *Replica) serveReadIndex(h raftstore.Handle, ticks int) {
 		h.ReadIndex(ri.ctx)
 		return
 	}
-	r.mu.Lock()
-	ri.waiting = append(ri.waiting, r.mu.reads...)
-	r.mu.reads = nil
-	r.mu.Unlock()
+	ri.waiting = append(ri.waiting, r.mailbox.takeReads()...)
 	if len(ri.waiting) == 0 {
 		return
 	}

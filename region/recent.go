@@ -179,24 +179,17 @@ func (t recentTerm) fill(r reservation, v *mvcc.Version, unchecked bool) {
 	}
 }
 
-// recentWriter is the owner's end of a replica's recentTerm.
+// recentWriter is the applier's end of a replica's recentTerm.
 //
 // It holds back a batch's changes until the batch is visible. If the table got them earlier, an entry could be
 // evicted, reserved again and filled from the state before the batch, and nothing would correct it.
 type recentWriter struct {
 	recentTerm
 	staged []recentVersion // one without a revision removes its key
-	shared atomic.Uint64   // the term, for any goroutine
 }
 
 // stagedKeptMax is how many changes a replica keeps room for.
 const stagedKeptMax = 256
-
-// use starts a leadership, or with the zero value ends it.
-func (w *recentWriter) use(t recentTerm) {
-	w.recentTerm, w.staged = t, nil
-	w.shared.Store(t.term)
-}
 
 // stage takes a version that is being applied.
 func (w *recentWriter) stage(v *mvcc.Version) {

@@ -1,26 +1,25 @@
-// Package region is the state machine of one region: one replica of one raft group that owns a
-// span of keys.
+// Package region is the state machine of one region: one replica of a Raft group that owns a span of keys.
 //
-// The leader's replica evaluates requests against applied state plus the effects it has proposed
-// but that have no revision yet (the overlay), and proposes what they do as entries of effects.
-// Every replica, the leader's included, takes the region's order items (what cuts said of this
-// region), numbers committed entries by them, and writes the numbered effects into the state
-// engine. Replicas evaluate nothing, so nothing they do can diverge.
+// A Replica has three parts, each with its own state, and a mailbox through which other goroutines reach them:
 //
-// It is not the revision oracle (pd), it does not know of other regions (S6: order is per
-// region), of clients, watches or Pebble, and it starts no goroutine: Replica is driven by its
-// raft group through raftstore.StateMachine.
+//   - The leader evaluates requests against the applied state and an overlay of its own pending writes. It proposes
+//     their effects, which have no revision yet (leader.go).
+//   - The applier, on every replica, numbers the committed entries by the order items that pd sends for this region,
+//     and writes their effects into the engine. It evaluates nothing, so replicas cannot diverge (applier.go).
+//   - The reader serves reads from the engine, as far as the applier has published its progress (reader.go).
 //
-// The life of a write here:
+// The package knows nothing of other regions, clients, watches or Pebble, and starts no goroutine. The Raft group
+// drives a Replica through raftstore.StateMachine.
 //
-//	Write    any goroutine puts it into the bounded inbox and wakes the group
-//	evaluate the owner evaluates it in a batch and proposes one entry, in one step (E1, eval*.go)
-//	report   once committed, the entry is in the report that pd's client fetches (P2, intake.go)
+// The life of a write:
+//
+//	Write    any goroutine puts it into the bounded mailbox and wakes the group
+//	evaluate the leader evaluates it with others and proposes one entry, in one step (propose.go, eval*.go)
+//	report   once committed, the entry is in the report that pd's client fetches (report.go)
 //	apply    the item that covers the entry numbers it; one batch holds data and position (apply.go)
-//	reply    the template made by evaluation gets its revisions and is released (E5, E6)
+//	reply    the response that evaluation prepared gets its revisions and is sent (template.go)
 //
-// Ownership: what only the group's owner touches is documented as such; what any goroutine may
-// touch is in Replica.mu. Rule names (E4, O1, P2 ...) refer to docs/design/rules.md.
+// Rule names such as E4 refer to docs/design/rules.md.
 package region
 
 import (
@@ -307,6 +306,8 @@ type Config struct {
 	Observer    Observer        // optional
 	Mutants     Mutants         // test hook
 }
+
+func (c *Config) sharesFsync() bool { return c.SharedFsync != nil && c.SharedFsync() }
 
 // InitialPosition is the position of a replica of a region that has just been created: nothing
 // is applied, the log starts after the descriptor's start.

@@ -47,29 +47,33 @@ func (p Replay) Run(ctx context.Context) (reached Position, children []Position,
 	if err != nil {
 		return Position{}, nil, err
 	}
+	err = r.applier.replay(ctx, p)
+	return *r.applier.position(), children, err
+}
+
+func (a *applier) replay(ctx context.Context, p Replay) (err error) {
 	h := replayHandle{log: p.Log}
 	if term, ok := p.Log.TermAt(p.Position.Index); ok && term == p.Position.Term {
-		err = r.load(h)
+		err = a.load(h)
 	}
 	if p.Orderer != nil {
-		r.in.Commit(r.in.Last())
+		a.in.Commit(a.in.Last())
 	}
 	for _, it := range p.Items {
 		if err == nil {
-			err = r.in.AddItem(&it)
+			err = a.in.AddItem(&it)
 		}
 	}
-	for again := true; again && err == nil && !r.converted(); {
+	for again := true; again && err == nil && !a.converted(); {
 		if err = ctx.Err(); err == nil {
-			again, err = r.apply(h)
-			r.scheduleSweep(0)
+			again, err = a.apply(h)
+			a.scheduleSweep(0)
 		}
-		if f := r.detach; f != nil && err == nil {
-			r.detach, again = nil, true
-			f()
+		if task := a.takeTask(); task != nil && err == nil {
+			again, err = true, task()
 		}
 	}
-	return r.pos, children, err
+	return err
 }
 
 // replayHandle has the methods that load and apply use on a replica without clients.

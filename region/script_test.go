@@ -291,9 +291,9 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		s.printf("%v\n", h.r.Idle())
 	case "floor":
 		q := &floorRequest{rev: mvcc.Revision(arg(d, "rev", 0)), done: make(chan mvcc.Revision, 1)}
-		h.r.mu.Lock()
-		h.r.mu.floors = append(h.r.mu.floors, q)
-		h.r.mu.Unlock()
+		h.r.mailbox.mu.Lock()
+		h.r.mailbox.mu.floors = append(h.r.mailbox.mu.floors, q)
+		h.r.mailbox.mu.Unlock()
 		h.work()
 		s.printf("floor %d\n", <-q.done)
 	default:

@@ -30,20 +30,20 @@ func (in *Intake) droppedSeal() (index uint64, ok bool) {
 
 // reloadSeals reads the next items from the log if they did not fit when their seals were
 // appended. pd forgets sealed items, so the log may hold the only copy (O4).
-func (r *Replica) reloadSeals(h raftstore.Handle) error {
-	if h == nil || r.cfg.Mutants.NoSealReload {
+func (a *applier) reloadSeals(h raftstore.Handle) error {
+	if h == nil || a.cfg.Mutants.NoSealReload {
 		return nil // a detached apply cannot read the log; Work follows it
 	}
-	from, ok := r.in.droppedSeal()
+	from, ok := a.in.droppedSeal()
 	if !ok {
 		return nil
 	}
-	entries, err := h.Entries(from, r.in.Last()+1, sealReloadBytes)
+	entries, err := h.Entries(from, a.in.Last()+1, sealReloadBytes)
 	if err != nil {
 		return fmt.Errorf("reading seals from entry %d: %w", from, err)
 	}
 	for _, e := range entries {
-		info := r.in.at(e.GetIndex())
+		info := a.in.at(e.GetIndex())
 		if info.term != e.GetTerm() {
 			return fmt.Errorf("%w: the log changed under entry %d", ErrDiverged, info.index)
 		}
@@ -55,11 +55,11 @@ func (r *Replica) reloadSeals(h raftstore.Handle) error {
 			return fmt.Errorf("entry %d: %w", info.index, err)
 		}
 		for i := range s.Seals {
-			if err := r.in.AddItem(&s.Seals[i]); err != nil {
+			if err := a.in.AddItem(&s.Seals[i]); err != nil {
 				return err
 			}
 		}
-		if !r.in.fits(info.sealMax + 1) {
+		if !a.in.fits(info.sealMax + 1) {
 			break
 		}
 	}

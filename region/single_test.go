@@ -339,9 +339,9 @@ func TestReadersWait(t *testing.T) {
 		stopped <- err
 	})
 	for {
-		r.mu.Lock()
-		n := len(r.mu.waiters)
-		r.mu.Unlock()
+		r.reader.mu.Lock()
+		n := len(r.reader.mu.waiters)
+		r.reader.mu.Unlock()
 		if n == 1 {
 			break
 		}
@@ -379,11 +379,11 @@ func TestSingleGroupOrderStopsWithThePosition(t *testing.T) {
 	h.commit(h.log.LastIndex())
 	for range 4 {
 		h.work()
-		h.r.mu.Lock()
-		if h.r.mu.vouched > h.r.mu.applied.Revision {
-			t.Errorf("vouched %d, applied %d", h.r.mu.vouched, h.r.mu.applied.Revision)
+		h.r.reader.mu.Lock()
+		if h.r.reader.mu.resolved > h.r.reader.mu.applied.Revision {
+			t.Errorf("vouched %d, applied %d", h.r.reader.mu.resolved, h.r.reader.mu.applied.Revision)
 		}
-		h.r.mu.Unlock()
+		h.r.reader.mu.Unlock()
 	}
 	if len(fates) != 3 {
 		t.Fatal(fates)

@@ -184,7 +184,7 @@ func (s *snapshotSink) open() error {
 func behind(p, have *Position) bool { return p.Index < have.Index || p.Item < have.Item }
 
 // Stale implements raftstore.StaleSink: what was applied since the stream was opened counts too.
-func (s *snapshotSink) Stale() bool { return s.imp != nil && behind(&s.pos, &s.r.pos) }
+func (s *snapshotSink) Stale() bool { return s.imp != nil && behind(&s.pos, s.r.applier.position()) }
 
 // Install replaces the state durably (D3). The group is parked meanwhile; Update with Installed
 // comes next.
@@ -192,22 +192,18 @@ func (s *snapshotSink) Install() error {
 	if s.imp == nil {
 		return fmt.Errorf("region %d: snapshot ended within its header", s.r.id)
 	}
-	// The sender may have removed versions that are still here. From the moment of the exchange
-	// readers must know that, and the owner adopts the position only later (C1). And a floor that was
-	// raised here stays: somebody may be removing what is below it, and does not see the exchange.
-	s.r.mu.Lock()
-	s.pos.Floor = max(s.pos.Floor, s.r.mu.applied.Floor)
-	if !s.r.cfg.Mutants.SnapFloorLate {
-		s.r.mu.applied.Floor = s.pos.Floor
+	// The sender may have removed versions that are still here. Readers must know that from the moment of the exchange,
+	// which is before the applier adopts the position (C1). A higher local floor stays, because a collection may be
+	// running below it.
+	if s.r.cfg.Mutants.SnapFloorLate {
+		s.pos.Floor = max(s.pos.Floor, s.r.Applied().Floor)
+	} else {
+		s.pos.Floor = s.r.reader.raiseFloor(s.pos.Floor)
 	}
-	s.r.mu.Unlock()
 	if err := s.imp.Install(s.pos.Append(nil)); err != nil {
 		return fmt.Errorf("region %d: installing a snapshot: %w", s.r.id, err)
 	}
-	s.r.mu.Lock()
-	p := s.pos
-	s.r.mu.installed = &p
-	s.r.mu.Unlock()
+	s.r.mailbox.swapInstalled(new(s.pos))
 	return nil
 }
 
@@ -221,20 +217,20 @@ func (s *snapshotSink) Close() error {
 // install goes on from the state that a snapshot brought. The log was reset, so the fate of
 // everything in flight here is unknown (E6).
 func (r *Replica) install(meta *raftstore.SnapshotMeta) error {
-	r.mu.Lock()
-	p := r.mu.installed
-	r.mu.installed = nil
-	r.mu.Unlock()
+	p := r.mailbox.swapInstalled(nil)
 	if p == nil || p.Index != meta.Index {
 		return fmt.Errorf("%w: a snapshot at %d was installed that this replica did not stage", ErrDiverged, meta.Index)
 	}
-	for _, q := range r.inflight.drain() {
-		q.fail(regionpb.ErrorOf(regionpb.Unknown))
-	}
-	if f := r.cfg.Observer.Installed; f != nil {
+	r.leader.abandonProposals()
+	r.useRecent(recentTerm{})
+	return r.applier.install(p)
+}
+
+func (a *applier) install(p *Position) error {
+	if f := a.cfg.Observer.Installed; f != nil {
 		f(p)
 	}
-	r.failDeciding()
-	r.setMustFlush(0) // installing flushed the engine (D3)
-	return r.adopt(*p)
+	a.failDeciding()
+	a.mustFlush = 0 // installing flushed the engine (D3)
+	return a.adopt(*p)
 }

@@ -171,8 +171,8 @@ func TestSnapshotBehindTheItems(t *testing.T) {
 		t.Error("a snapshot of the same items is stale")
 	}
 	// An item without entries is applied: the index stays.
-	b.r.pos.Item++
-	b.r.publishApplied()
+	b.r.applier.pos.Item++
+	b.r.applier.publishApplied()
 	if !sink.Stale() {
 		t.Error("a staged snapshot that lacks an applied item is not stale")
 	}

@@ -14,19 +14,16 @@ func (p *proposal) enter(s stage.Stage) {
 }
 
 // advanceStages tells the requests in flight how far their entries are committed and ordered.
-func (r *Replica) advanceStages() {
-	if r.inflight.empty() {
+func (ld *leader) advanceStages() {
+	if ld.inflight.empty() {
 		return
 	}
-	ordered := r.in.committed // a single group orders each entry as it applies it
-	if !r.in.own {
-		ordered = r.in.items[r.in.Wanted()-1].Upto
-	}
-	for _, p := range r.inflight.list {
+	committed, ordered := ld.log.Committed(), ld.log.Ordered()
+	for _, p := range ld.inflight.list {
 		switch {
 		case p.index <= ordered:
 			p.enter(stage.Apply)
-		case p.index <= r.in.committed:
+		case p.index <= committed:
 			p.enter(stage.Order)
 		default:
 			return

@@ -34,11 +34,11 @@ func (s *succession) predecessor(dst []regionpb.Predecessor, d *pdpb.Descriptor,
 
 // change reports the end and the start of this replica's leadership. It comes before the role is set.
 func (s *succession) change(r *Replica, h raftstore.Handle, role raftstore.Role, transferred bool) {
-	was, d := r.role, &r.pos.Descriptor
-	if !role.Leading || role.Term != was.Term {
+	was, d := r.role, &r.applier.position().Descriptor
+	if endsTerm(was, role) {
 		s.resign(r, transferred)
 	}
-	if f := r.cfg.Observer.Elected; f != nil && role.Leading && (!was.Leading || role.Term != was.Term) {
+	if f := r.cfg.Observer.Elected; f != nil && beginsTerm(was, role) {
 		// A leader serves only after its first entry has committed, so every later leader's log shows its term.
 		var from []regionpb.Predecessor
 		if role.Open-1 == d.StartIndex {
@@ -56,13 +56,13 @@ func (s *succession) change(r *Replica, h raftstore.Handle, role raftstore.Role,
 
 func (s *succession) resign(r *Replica, transferred bool) {
 	if f := r.cfg.Observer.Resigned; f != nil && r.role.Leading {
-		f(transferred || Frozen(&r.pos) != 0)
+		f(transferred || Frozen(r.applier.position()) != 0)
 	}
 }
 
 // InheritSplit tells a new replica, before it runs, that parent is applying the split that creates it.
 func InheritSplit(child, parent *Replica) {
-	d, from := &child.pos.Descriptor, parent.pos.Descriptor
+	d, from := &child.applier.position().Descriptor, parent.applier.position().Descriptor
 	from.Span = d.Span
 	child.succession.origins = parent.succession.predecessor(nil, &from, d.StartTerm)
 }
@@ -71,6 +71,7 @@ func InheritSplit(child, parent *Replica) {
 func InheritMerge(merged, left, right *Replica) {
 	s := &merged.succession
 	for _, r := range []*Replica{left, right} {
-		s.origins = r.succession.predecessor(s.origins, &r.pos.Descriptor, r.pos.Term)
+		pos := r.applier.position()
+		s.origins = r.succession.predecessor(s.origins, &pos.Descriptor, pos.Term)
 	}
 }

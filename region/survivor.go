@@ -40,16 +40,20 @@ func (in *Intake) backlog() backlog {
 	return b
 }
 
+// backlog returns the published backlog, and whether items have been delivered that it does not cover.
+func (m *mailbox) backlog() (b backlog, delivered bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.backlog, len(m.mu.items) > 0
+}
+
 // Survivor describes the applied state for online recovery. It need not be flushed. Any goroutine.
 func (r *Replica) Survivor() pdpb.Survivor {
 	_, announced, subscribed := r.cfg.Order.State(r.id) // first: what it announces has been delivered
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	b := r.mu.backlog
-	s := pdpb.Survivor{
-		Holder: r.id, Item: r.mu.applied.Item, FirstMissing: r.mu.vouched + 1, HeardItem: b.heard.n, HeardRevision: b.heard.last,
-	}
-	if b.applied != s.Item || len(r.mu.items) > 0 || b.lacks == pdpb.LacksItem && (!subscribed || announced <= s.Item) {
+	b, delivered := r.mailbox.backlog()
+	applied := r.reader.status()
+	s := pdpb.Survivor{Holder: r.id, Item: applied.item, FirstMissing: applied.resolved + 1, HeardItem: b.heard.n, HeardRevision: b.heard.last}
+	if b.applied != s.Item || delivered || b.lacks == pdpb.LacksItem && (!subscribed || announced <= s.Item) {
 		return s
 	}
 	if s.Lacks = b.lacks; b.first != 0 {

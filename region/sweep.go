@@ -56,14 +56,14 @@ func (s *sweep) reportEmptied(report func(mvcc.Span)) {
 }
 
 // bulkCommits returns a sweep for the bulk effects that an item commits, and their decisions, or nil.
-func (r *Replica) bulkCommits(h raftstore.Handle, it *pdpb.Item, entries []entryInfo) (*sweep, []pdpb.Decision, error) {
+func (a *applier) bulkCommits(h raftstore.Handle, it *pdpb.Item, entries []entryInfo) (*sweep, []pdpb.Decision, error) {
 	var s *sweep
 	var commits []pdpb.Decision
 	for _, d := range it.Decisions {
 		if !d.Commit {
 			continue
 		}
-		p, err := r.findBulk(h, d.Attempt, entries)
+		p, err := a.findBulk(h, d.Attempt, entries)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -88,9 +88,9 @@ func (r *Replica) bulkCommits(h raftstore.Handle, it *pdpb.Item, entries []entry
 }
 
 // findBulk looks for an attempt in the position, and in those of an item's entries that have bulk effects.
-func (r *Replica) findBulk(h raftstore.Handle, attempt pdpb.AttemptID, entries []entryInfo) (*regionpb.Prepared, error) {
-	if i, ok := r.prepared(attempt); ok {
-		return &r.pos.Prepared[i], nil
+func (a *applier) findBulk(h raftstore.Handle, attempt pdpb.AttemptID, entries []entryInfo) (*regionpb.Prepared, error) {
+	if i, ok := a.prepared(attempt); ok {
+		return &a.pos.Prepared[i], nil
 	}
 	for i := range entries {
 		info := &entries[i]
@@ -101,7 +101,7 @@ func (r *Replica) findBulk(h raftstore.Handle, attempt pdpb.AttemptID, entries [
 		if at < 0 {
 			continue
 		}
-		data, err := r.payload(h, info)
+		data, err := a.payload(h, info)
 		if err != nil {
 			return nil, err
 		}
@@ -115,11 +115,11 @@ func (r *Replica) findBulk(h raftstore.Handle, attempt pdpb.AttemptID, entries [
 }
 
 // beginSweep starts or resumes the sweep of the next item. All earlier items must be in the engine.
-func (r *Replica) beginSweep(s *sweep, it *pdpb.Item, commits []pdpb.Decision) {
-	if r.sweep = s; r.pos.Sweep != nil && !r.cfg.Mutants.SweepFromStart {
-		s.cursor = *r.pos.Sweep
+func (a *applier) beginSweep(s *sweep, it *pdpb.Item, commits []pdpb.Decision) {
+	if a.sweep = s; a.pos.Sweep != nil && !a.cfg.Mutants.SweepFromStart {
+		s.cursor = *a.pos.Sweep
 	}
-	r.invalidateCounts(s)
+	a.invalidateCounts(s)
 	// Watchers advance to just before the item, so that a compaction at its revision does not cancel them.
 	before := it.Base
 	for _, d := range it.Decisions {
@@ -127,19 +127,17 @@ func (r *Replica) beginSweep(s *sweep, it *pdpb.Item, commits []pdpb.Decision) {
 			before = min(before, d.Rev-1)
 		}
 	}
-	if r.cfg.Mutants.SweepResolvesEarly {
+	if a.cfg.Mutants.SweepResolvesEarly {
 		before = it.Last()
 	}
-	r.v = max(r.v, before)
-	if f := r.cfg.Observer.Events; f != nil {
-		f(nil, r.v)
+	a.mark.Rev = max(a.mark.Rev, before)
+	if f := a.cfg.Observer.Events; f != nil {
+		f(nil, a.mark.Rev)
 	}
-	r.endSweptLeases()
+	a.endSweptLeases()
 	// The outcome is final, and the sweep may outlast the client's deadline.
-	replyEarly(r.deciding, commits)
-	for _, p := range r.inflight.list {
-		replyEarly(p.prepares, commits)
-	}
+	replyEarly(a.deciding, commits)
+	a.listener.sweepBegins(commits)
 }
 
 func replyEarly(waiting []deciding, commits []pdpb.Decision) {
@@ -153,24 +151,25 @@ func replyEarly(waiting []deciding, commits []pdpb.Decision) {
 
 // endSweptLeases stops renewals of the revoked leases, whose records stay until the item is applied. A leader that is
 // elected during the sweep loads those records, so this is repeated in each term.
-func (r *Replica) endSweptLeases() {
-	if s, f := r.sweep, r.cfg.Observer.Leases; f != nil && len(s.ended) > 0 && s.told != r.ev.leases.term {
-		s.told = r.ev.leases.term
+func (a *applier) endSweptLeases() {
+	if s, f := a.sweep, a.cfg.Observer.Leases; f != nil && len(s.ended) > 0 && s.told != a.listener.leaseTerm() {
+		s.told = a.listener.leaseTerm()
 		f(s.ended)
 	}
 }
 
 // scheduleSweep detaches the next batch. While the engine is behind, that is one per tick, or the sweep would stall
 // the writes of all other regions.
-func (r *Replica) scheduleSweep(ticks int) {
-	if !r.sweep.running() || r.detach != nil || ticks == 0 && r.stalled() {
+func (a *applier) scheduleSweep(ticks int) {
+	if !a.sweep.running() || a.task != nil || ticks == 0 && a.stalled() {
 		return
 	}
-	r.endSweptLeases()
-	r.detach = func() {
-		if err := r.sweepBatch(); err != nil {
-			r.fail(fmt.Errorf("failed to write a large transaction: %w", err))
+	a.endSweptLeases()
+	a.task = func() error {
+		if err := a.sweepBatch(); err != nil {
+			return fmt.Errorf("failed to write a large transaction: %w", err)
 		}
+		return nil
 	}
 }
 
@@ -184,52 +183,49 @@ func (room sweepRoom) full() bool { return room.keys <= 0 || room.bytes <= 0 }
 
 // sweepBatch writes as many effects as fit, or a part of one, together with the cursor. A batch for each would cost
 // the square of their number, because the position lists them all.
-func (r *Replica) sweepBatch() (err error) {
-	batch := r.cfg.Engine.NewBatch()
+func (a *applier) sweepBatch() (err error) {
+	batch := a.cfg.Engine.NewBatch()
 	defer func() { err = errors.Join(err, batch.Close()) }()
-	s := r.sweep
-	keysMax := int64(r.lim.BulkKeys * (1 + len(r.posBytes)/positionShare))
-	room, next := sweepRoom{keysMax, r.lim.BulkBytes}, s.cursor
+	s := a.sweep
+	keysMax := int64(a.lim.BulkKeys * (1 + len(a.posBytes)/positionShare))
+	room, next := sweepRoom{keysMax, a.lim.BulkBytes}, s.cursor
 	for next.Effect < uint64(len(s.effects)) && !room.full() {
 		if f := &s.effects[next.Effect]; f.KeepValue {
-			err = r.sweepPut(batch, f, &room)
+			err = a.sweepPut(batch, f, &room)
 			next.Effect++
 		} else {
-			next, err = r.sweepDeletes(batch, f, next, &room)
+			next, err = a.sweepDeletes(batch, f, next, &room)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	s.cursor, r.pos.Sweep = next, &next
-	if err := r.writePosition(batch); err != nil {
+	s.cursor, a.pos.Sweep = next, &next
+	if err := a.writePosition(batch); err != nil {
 		return err
 	}
-	left := s.keysLeft()
-	r.count(func(s *Stats) {
-		s.Swept += uint64(keysMax - room.keys)
-		s.SweepLeft = left
-	})
-	r.publishApplied()
+	a.counters.swept += uint64(keysMax - room.keys)
+	a.counters.sweepLeft = s.keysLeft()
+	a.publishApplied()
 	return nil
 }
 
-func (r *Replica) sweepPut(batch mvcc.Batch, f *bulkEffect, room *sweepRoom) error {
-	put, err := r.withValue(f.Effect, f.rev)
+func (a *applier) sweepPut(batch mvcc.Batch, f *bulkEffect, room *sweepRoom) error {
+	put, err := a.withValue(f.Effect, f.rev)
 	if err == nil {
-		err = r.putEffects(batch, []regionpb.Effect{put}, []int64{f.sub}, f.rev, false)
+		err = a.putEffects(batch, []regionpb.Effect{put}, []int64{f.sub}, f.rev, false)
 	}
-	r.events = nil // watchers read them from history
+	a.events = nil // watchers read them from history
 	room.keys--
 	room.bytes -= len(put.Key) + len(put.Value)
 	return err
 }
 
 // withValue turns a put at rev that keeps its key's value into an ordinary one.
-func (r *Replica) withValue(f regionpb.Effect, rev mvcc.Revision) (regionpb.Effect, error) {
-	old, _, err := r.cfg.Engine.Get(f.Key, rev-1)
+func (a *applier) withValue(f regionpb.Effect, rev mvcc.Revision) (regionpb.Effect, error) {
+	old, _, err := a.cfg.Engine.Get(f.Key, rev-1)
 	if err == nil && old.Version != f.Version-1 {
-		r.miscounted(fmt.Errorf("version %d of key %q follows version %d", f.Version, f.Key, old.Version))
+		a.miscounted(fmt.Errorf("version %d of key %q follows version %d", f.Version, f.Key, old.Version))
 	}
 	f.KeepValue, f.Value = false, old.Value
 	return f, err
@@ -240,7 +236,7 @@ func (r *Replica) withValue(f regionpb.Effect, rev mvcc.Revision) (regionpb.Effe
 const positionShare = 64 << 10
 
 // sweepDeletes writes an effect's tombstones from a cursor on, while there is room, and returns the next cursor.
-func (r *Replica) sweepDeletes(batch mvcc.Batch, f *bulkEffect, from regionpb.SweepCursor, room *sweepRoom) (_ regionpb.SweepCursor, err error) {
+func (a *applier) sweepDeletes(batch mvcc.Batch, f *bulkEffect, from regionpb.SweepCursor, room *sweepRoom) (_ regionpb.SweepCursor, err error) {
 	span := mvcc.Span{Start: f.Key, End: f.Range.End}
 	if from.Done > 0 {
 		span.Start = from.Next
@@ -260,16 +256,16 @@ func (r *Replica) sweepDeletes(batch mvcc.Batch, f *bulkEffect, from regionpb.Sw
 		if failed = batch.Put(&tombstone); failed == nil && lease != 0 {
 			failed = batch.Detach(lease, key)
 		}
-		r.ev.recent.forget(key)
+		a.recent.forget(key)
 		done++
 		room.keys--
 		room.bytes -= len(key)
 		return failed == nil
 	}
 	if f.Detach != 0 {
-		err = r.cfg.Engine.Attached([]int64{f.Detach}, span, remove)
+		err = a.cfg.Engine.Attached([]int64{f.Detach}, span, remove)
 	} else {
-		err = r.cfg.Engine.Scan(span, f.rev-1, mvcc.ScanOptions{LeasesOnly: true}, func(v *mvcc.Version) bool {
+		err = a.cfg.Engine.Scan(span, f.rev-1, mvcc.ScanOptions{LeasesOnly: true}, func(v *mvcc.Version) bool {
 			room.bytes -= len(v.Value) // reading it took time
 			return remove(v.Lease, v.Key)
 		})
@@ -278,23 +274,23 @@ func (r *Replica) sweepDeletes(batch mvcc.Batch, f *bulkEffect, from regionpb.Sw
 	case err != nil || resume != nil:
 		return regionpb.SweepCursor{Effect: from.Effect, Done: done, Next: resume}, err
 	case excess:
-		r.miscounted(fmt.Errorf("revision %d deletes %d keys from %q, but there are more", f.rev, f.Range.Count, f.Key))
+		a.miscounted(fmt.Errorf("revision %d deletes %d keys from %q, but there are more", f.rev, f.Range.Count, f.Key))
 	case done < f.Range.Count:
-		r.miscounted(fmt.Errorf("revision %d deletes %d keys from %q, but there are %d", f.rev, f.Range.Count, f.Key, done))
+		a.miscounted(fmt.Errorf("revision %d deletes %d keys from %q, but there are %d", f.rev, f.Range.Count, f.Key, done))
 	}
 	return regionpb.SweepCursor{Effect: from.Effect + 1}, nil
 }
 
 // miscounted reports that this replica differs from the one that the coordinator read. That may be the damaged one,
 // so stopping here could stop every healthy replica, again at each restart.
-func (r *Replica) miscounted(err error) {
-	if f := r.cfg.Observer.Mismatch; f != nil {
+func (a *applier) miscounted(err error) {
+	if f := a.cfg.Observer.Mismatch; f != nil {
 		f(err)
 	}
 }
 
 // expanded returns a committed part with one effect for each key, for Observer.Decided.
-func (r *Replica) expanded(p *regionpb.Prepared, rev mvcc.Revision) (out regionpb.Prepared, err error) {
+func (a *applier) expanded(p *regionpb.Prepared, rev mvcc.Revision) (out regionpb.Prepared, err error) {
 	out = regionpb.Prepared{Attempt: p.Attempt, Participants: p.Participants, Locks: p.Locks, Records: p.Records}
 	for i := 0; i < len(p.Effects) && err == nil; i++ {
 		f, sub := p.Effects[i], p.Subs[i]
@@ -303,13 +299,13 @@ func (r *Replica) expanded(p *regionpb.Prepared, rev mvcc.Revision) (out regionp
 			sub++
 		}
 		if f.KeepValue {
-			f, err = r.withValue(f, rev)
+			f, err = a.withValue(f, rev)
 		}
 		if f.Range == nil {
 			add(f)
 			continue
 		}
-		err = r.cfg.Engine.Scan(mvcc.Span{Start: f.Key, End: f.Range.End}, rev-1, mvcc.ScanOptions{LeasesOnly: true}, func(v *mvcc.Version) bool {
+		err = a.cfg.Engine.Scan(mvcc.Span{Start: f.Key, End: f.Range.End}, rev-1, mvcc.ScanOptions{LeasesOnly: true}, func(v *mvcc.Version) bool {
 			if f.Detach == 0 || v.Lease == f.Detach {
 				add(regionpb.Effect{Key: bytes.Clone(v.Key), Delete: true, Detach: v.Lease})
 			}

@@ -50,7 +50,7 @@ func TestSweepFillsItsBatches(t *testing.T) {
 	batches := 0
 	for l.parked != nil {
 		l.unpark()
-		if next := l.r.pos.Sweep; next != nil && next != cursor {
+		if next := l.r.applier.pos.Sweep; next != nil && next != cursor {
 			cursor = next
 			batches++
 			if s := l.r.Stats(); s.SweepLeft != keys-int64(s.Swept) {

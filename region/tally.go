@@ -39,13 +39,15 @@ func (t *Tallies) newIndex() *keycount.Index {
 }
 
 // resetCounts must precede the publication of a position whose span or data were replaced (S7).
-func (r *Replica) resetCounts() { r.counts.Reset(r.pos.Descriptor.Span, r.pos.Revision) }
+func (a *applier) resetCounts() { a.counts.Reset(a.pos.Descriptor.Span, a.pos.Revision) }
+
+func (a *applier) dropCounts() { a.counts.Close() }
 
 // invalidateCounts covers the whole sweep, part of which a snapshot or an earlier run may have written (S7).
-func (r *Replica) invalidateCounts(s *sweep) {
+func (a *applier) invalidateCounts(s *sweep) {
 	for _, f := range s.effects {
-		if f.Range != nil && !r.cfg.Mutants.SweepKeepsCounts {
-			r.counts.Invalidate(mvcc.Span{Start: f.Key, End: f.Range.End}, f.rev)
+		if f.Range != nil && !a.cfg.Mutants.SweepKeepsCounts {
+			a.counts.Invalidate(mvcc.Span{Start: f.Key, End: f.Range.End}, f.rev)
 		}
 	}
 }

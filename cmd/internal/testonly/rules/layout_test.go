@@ -228,7 +228,7 @@ const (
 )
 
 // largeTypes were over methodsMax before there was a limit, and may only shrink.
-var largeTypes = map[string]int{"region.Replica": 183, "raftstore.Group": 109, "gateway.Server": 90}
+var largeTypes = map[string]int{"raftstore.Group": 109, "gateway.Server": 90}
 
 func checkSizes(files []sourceFile) (problems []string) {
 	methods, commandLines := map[string]int{}, 0
@@ -274,12 +274,12 @@ func TestSizes(t *testing.T) {
 		return &fstest.MapFile{Data: []byte("package p\n" + strings.Repeat("func (x "+receiver+") f() {}\n", n))}
 	}
 	got := checkSizes(parseProduct(t, fstest.MapFS{
-		"region/a.go": methods("*Replica", 183), "region/b.go": methods("Replica", 1),
+		"gateway/a.go": methods("*Server", 90), "gateway/b.go": methods("Server", 1),
 		"raftstore/a.go": methods("*Group", 109), "raftstore/a_test.go": methods("*Group", 1),
 		"pd/a.go": methods("*Replica[K]", 81), "pd/b.go": methods("Machine", 80), "cmd/internal/testonly/sim/a.go": methods("World", 81),
 		"cmd/braid/a.go": {Data: []byte("package main" + strings.Repeat("\n", commandLinesMax))},
 	}))
-	if want := []string{"pd.Replica has 81 methods", "region.Replica has 184 methods", "cmd/braid has 7000 lines"}; !slices.Equal(got, want) {
+	if want := []string{"gateway.Server has 91 methods", "pd.Replica has 81 methods", "cmd/braid has 7000 lines"}; !slices.Equal(got, want) {
 		t.Errorf("planted: %q", got)
 	}
 }

@@ -37,7 +37,7 @@ inline build(part, n, through, sealsThrough) {
 #define needsSuccessor(p) (pd[p].trailing && !off(Y4_successor))
 
 // A prepared participant asks for an abort (T6). Until failures stop, the coordinator may ask at any time too.
-// Go: region.lockTable.tick, region.Replica.ownerDown, router/txn.Coordinator.ask
+// Go: region.lockTable.tick, region.leader.ownerDown, router/txn.Coordinator.ask
 #define waitsFor(n, a) (region(n).prepared != 0 && idOf(region(n).prepared) == (a) && !off(T6_ask))
 #define abortAsked(p, a) ((a) <= ATTEMPTS && canAbort(p, a) && \
   (calm -> waitsFor(leader(1), a) || waitsFor(leader(2), a) : contains(preparing, a)))
@@ -48,7 +48,7 @@ inline build(part, n, through, sealsThrough) {
 
 // Chooses what a cut takes from region r: a report through `through`, which is an early part if `offerer` is a replica.
 // Y1 only limits when a region offers, so any leader may offer here, and the offer may be old.
-// Go: pd/order.Cutter.Offer, pd/early.Proposer.Offer, region.Replica.coupleEarly
+// Go: pd/order.Cutter.Offer, pd/early.Proposer.Offer, region.leader.coupleEarly
 #define canOffer(n) (!calm && earlyCuts < EARLY_CUTS && abort == 0 && running(n) && lastEntry(n).upto > raft[n].open)
 inline choose(p, r, through, offerer) {
   if

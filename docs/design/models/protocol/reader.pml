@@ -51,7 +51,7 @@ inline mark(p, n) {
   read.newest = (off(S2_newest) && orderOf(p, group(n)).forgotten == orderOf(p, group(n)).newest -> 0 : orderOf(p, group(n)).newest)
 }
 
-// Go: region.Replica.completeFor, region.Replica.Read
+// Go: region.reader.completeFor, region.reader.Read
 #define resolved (read.phase == AT_REGION && (region(read.replica).item >= read.newest || off(S3_applied)))
 #define unapplied(number) itemOf(group(read.replica), number)
 inline serve() {
@@ -95,7 +95,7 @@ end:
       fi
     }
 
-  // Go: region.Replica.awaitComplete
+  // Go: region.reader.awaitComplete
   :: d_step { resolved -> reach(read_waits_for_item, true); serve() }
   od
 }

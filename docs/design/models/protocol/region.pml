@@ -2,10 +2,10 @@
 
 hidden byte rev, w;
 
-// Go: region.Replica.mayEvaluate
+// Go: region.leader.mayEvaluate
 #define mayEvaluate(n) (running(n) && (region(n).index >= raft[n].open || off(E2_opened)))
 
-// Go: region.Replica.blocked, region.lockTable.begin
+// Go: region.leader.blocked, region.lockTable.begin
 #define locked(n) (region(n).lock != 0 || region(n).prepared != 0)
 
 // Fills the entry that was just appended. Any entry but a term's first seals the items that its leader has applied.
@@ -43,7 +43,7 @@ inline passSilent(n) {
 #define matches(n) (nextItem(n).upto <= raft[n].last && \
   (nextItem(n).upto <= raft[n].commit || raft[n].log[nextItem(n).upto] == nextItem(n).uptoTerm || off(O1_term)))
 
-// Go: region.Replica.putEffects
+// Go: region.applier.putEffects
 inline put(n, what, at) {
   check(Agreed, revision[what] == 0 || revision[what] == at);
   for (w : 1 .. TXN) {
@@ -54,14 +54,14 @@ inline put(n, what, at) {
   region(n).has = region(n).has | bitOf(what)
 }
 
-// Go: region.command.settle, region.Replica.reply, region.Replica.applied
+// Go: region.command.settle, region.applier.reply, region.applier.applied
 inline acknowledge(what) {
   printf("  write %d is acknowledged at revision %d\n", what, revision[what]);
   acked = acked | bitOf(what);
   ackedRev = max(ackedRev, revision[what])
 }
 
-// Go: region.Replica.applyDecisions
+// Go: region.applier.applyDecisions
 inline applyDecision(n) {
   if
   :: nextItem(n).decision != UNDECIDED && (region(n).prepared != 0 || !off(P3_entries_first)) ->
@@ -83,7 +83,7 @@ inline applyDecision(n) {
 }
 
 // The product stops the process if an item contradicts the log or the recount (O3). Here that must never happen.
-// Go: region.Intake.Next, region.applyPass.add, region.Replica.applyItem, region.Replica.applyPrepares, region.Intake.Applied
+// Go: region.Intake.Next, region.applyPass.add, region.applier.applyItem, region.applier.applyPrepares, region.Intake.Applied
 inline applyItem(n) {
   check(Agreed, raft[n].log[nextItem(n).upto] == nextItem(n).uptoTerm || off(O1_term));
   check(Agreed, nextItem(n).upto > region(n).index || nextItem(n).upto == region(n).upto);
@@ -124,7 +124,7 @@ inline applyItem(n) {
 }
 
 // The durable position is left out, so a new leader applies its log from the start. Locks end with their term (T1).
-// Go: region.NewReplica, region.Replica.setRole
+// Go: region.NewReplica, region.Replica.setRole, region.leader.setRole
 inline resetRegion(n) {
   region(n).index = 0; region(n).item = 0; region(n).upto = 0; region(n).cum = 0; region(n).has = 0;
   region(n).prepared = 0; region(n).lock = 0; region(n).proposed = false; region(n).regranted = false
@@ -134,7 +134,7 @@ proctype Replica(byte n) {
 end:
   do
   // The regions are alike, so the first write goes to region 1.
-  // Go: region.Replica.proposeEntry, region.draft.handle, region.draft.propose
+  // Go: region.leader.proposeEntry, region.draft.handle, region.draft.propose
   :: d_step {
       !calm && sent < WRITES && (sent > 0 || group(n) == 1) && mayEvaluate(n) && (!locked(n) || off(T1_later_writes)) ->
       sent++;
@@ -143,7 +143,7 @@ end:
       append(n); fill(n, sent, 0)
     }
 
-  // Go: region.Replica.sealIdle
+  // Go: region.leader.sealIdle
   :: d_step {
       SEALS && mayEvaluate(n) && mayCommit(n) && lastEntry(n).sealed < region(n).item ->
       printf("region %d of term %d seals item %d\n", group(n), raft[n].led, region(n).item);
@@ -163,7 +163,7 @@ end:
   // Go: region.Intake.Commit
   :: d_step { canCommit(n) -> printf("region %d of term %d commits\n", group(n), raft[n].led); commitNext(n); passSilent(n) }
 
-  // Go: region.Replica.apply, region.applyPass.step, region.applyPass.commit
+  // Go: region.applier.apply, region.applyPass.step, region.applyPass.commit
   :: d_step {
       running(n) && arrives(n) && matches(n) ->
       printf("region %d of term %d applies item %d\n", group(n), raft[n].led, region(n).item + 1);

@@ -6,12 +6,12 @@
 #define isDirect(attempt) (DIRECT && (attempt) == 1)
 
 // No holder, and no write that is not numbered yet.
-// Go: region.lockTable.grant, region.Replica.inFlight
+// Go: region.lockTable.grant, region.leader.inFlight
 #define grantable(n) (mayEvaluate(n) && !locked(n) && (lastEntry(n).upto <= region(n).index || off(T1_earlier_writes)))
 
 // A direct attempt locks and evaluates here, and compares the key with its first version (T7). Any other needs its
 // grant (T1).
-// Go: region.Replica.evaluateDirect, region.directPrepare.evaluatePuts, region.Replica.proposePrepares
+// Go: region.leader.evaluateDirect, region.directPrepare.evaluatePuts, region.leader.proposePrepares
 #define accepts(n, attempt) (contains(calls[attempt], group(n)) && (isDirect(attempt) -> \
   grantable(n) && (region(n).cum == 0 || off(T7_compare)) : \
   region(n).lock == (attempt) && !region(n).proposed && (!region(n).regranted || off(T1_number)) || \
@@ -27,7 +27,7 @@ inline prepare(n, which) {
 proctype Participant(byte n) {
 end:
   do
-  // Go: region.Replica.grantLocks, router/txn.Coordinator.Locked
+  // Go: region.leader.grantLocks, router/txn.Coordinator.Locked
   :: d_step {
       !calm && !isDirect(attempts) && !contains(preparing, attempts) && !contains(granted, group(n)) && grantable(n) ->
       printf("region %d of term %d grants a lock to attempt %d\n", group(n), raft[n].led, attempts);
@@ -46,7 +46,7 @@ end:
       region(n).regranted = true
     }
 
-  // Go: region.lockTable.tick, region.Replica.takeRelease
+  // Go: region.lockTable.tick, region.leader.takeRelease
   :: d_step {
       region(n).lock != 0 && !region(n).proposed ->
       printf("region %d of term %d releases its lock\n", group(n), raft[n].led);
@@ -54,7 +54,7 @@ end:
       region(n).regranted = false
     }
 
-  // Go: region.Replica.serveTxns
+  // Go: region.leader.serveTxns
   :: d_step { accepts(n, 1) -> prepare(n, 1) }
   :: d_step { accepts(n, 2) -> prepare(n, 2) }
   od
