@@ -60,9 +60,6 @@ func keyField(k []byte, none string) string {
 // sizeField is a size in one field.
 func sizeField(n uint64) string { return strings.ReplaceAll(humanize.IBytes(n), " ", "") }
 
-// mebibytes is a size in two fields, for the tables whose scripts may rely on the unit of release 0.3.
-func mebibytes(n uint64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
-
 // table prints rows under a heading, aligned.
 func table(w io.Writer, heading string, rows [][]string) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)

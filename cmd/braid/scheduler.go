@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/server/admin/adminpb"
@@ -147,7 +148,7 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	for _, s := range st.Stores {
 		out.Stores = append(out.Stores, store{newMemberJSON(s.Id, n[s.Id]), s.Zone, s.State, s.DiskShare, s.Bytes, s.Leaders, s.ReplicaLoad, s.LeaderLoad,
 			copying.IncomingFrom(s.Incoming), s.ClientLoad})
-		row := []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), mebibytes(s.Bytes),
+		row := []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), humanize.IBytes(s.Bytes),
 			fmt.Sprint(s.Leaders), fmt.Sprintf("%.0f/s", s.ReplicaLoad), fmt.Sprintf("%.0f/s", s.LeaderLoad)}
 		if st.Progress != nil {
 			row = append(row, incomingColumns(s.Incoming)...)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/server/admin"
@@ -161,7 +162,7 @@ func incomingColumns(b *adminpb.Backlog) []string {
 	if b == nil {
 		return []string{"-", "-"}
 	}
-	return []string{fmt.Sprint(b.Copies), mebibytes(b.Bytes)}
+	return []string{fmt.Sprint(b.Copies), humanize.IBytes(b.Bytes)}
 }
 
 // waitLines has a line for each group that waits, or for each cause if many do.
@@ -192,7 +193,7 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		row := []string{fmt.Sprintf("%x", s.Id), cmp.Or(s.Name, "-"), s.State, fmt.Sprint(s.Alive),
 			fmt.Sprint(s.Replicas), fmt.Sprint(s.Learners), fmt.Sprint(s.Leaders), cmp.Or(s.PdRole, "-")}
 		if d := s.Disk; d != nil {
-			row = append(row, mebibytes(d.LogicalBytes), mebibytes(d.PhysicalBytes), mebibytes(d.AvailableBytes))
+			row = append(row, humanize.IBytes(d.LogicalBytes), humanize.IBytes(d.PhysicalBytes), humanize.IBytes(d.AvailableBytes))
 		} else if sized {
 			row = append(row, "-", "-", "-")
 		}

@@ -116,7 +116,7 @@ func TestPlacementCommands(t *testing.T) {
 			"b2     n2    voter  false  1         1         0        leader\n\n" +
 			"cluster version 2; up to 3 replicas per region\n" +
 			"region 2: moving from n1 to n2: sending a snapshot, 3.0 MiB sent\nregion 2: store is down (n2)\n"},
-		{"store list", views{filling}, 0, "670          3072.0 MiB\n\ncluster version 2; up to 3 replicas per region\n" +
+		{"store list", views{filling}, 0, "670          3.0 GiB\n\ncluster version 2; up to 3 replicas per region\n" +
 			progress + "670 group(s): queued behind other copies to the target store (n2)\n"},
 		{"store list -o json", views{filling}, 0, `"bytesLeft": 3221225472`},
 		{"store drain n1", views{filling, filling, draining(n2, n2)}, 0, "(n2); " + progress},
