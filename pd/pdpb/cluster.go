@@ -25,6 +25,9 @@ const (
 	LevelRecovery Level = 5
 	// LevelImport adds the log entries and the peer call of a standby.
 	LevelImport Level = 6
+	// LevelMin is the lowest level at which a node serves. A start raises older data to it, so only the code that
+	// applies old log entries needs the levels below.
+	LevelMin = LevelImport
 	// LevelMax is the highest level that this build supports.
 	LevelMax = LevelImport
 )

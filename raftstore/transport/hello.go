@@ -76,8 +76,8 @@ func (t *Transport) greet(b []byte, introduced bool) (*peer, context.Context, er
 	}
 	session := p.session() // before the checks, so that a Disconnect that follows them ends this stream
 	err = p.admit(&h)
-	if g := t.cfg.Gatekeeper; err == nil && g != nil && !introduced {
-		err = g.Unintroduced(p.id)
+	if t.cfg.Gatekeeper != nil && !introduced {
+		err = p.oldReleaseError()
 	}
 	if err != nil {
 		return nil, nil, status.Error(codes.FailedPrecondition, err.Error())
@@ -87,12 +87,20 @@ func (t *Transport) greet(b []byte, introduced bool) (*peer, context.Context, er
 }
 
 // admit refuses a peer that has lost its history, in both directions: raft's messages refer to the log it lost.
+// It also refuses a process that is known to run an old release.
 func (p *peer) admit(h *hello) error {
+	if old := p.oldIncarnation.Load(); old != 0 && old == h.incarnation {
+		return p.oldReleaseError()
+	}
 	if !h.fresh || p.t.cfg.Admit == nil {
 		return nil
 	}
 	p.greetedFresh.Store(true)
 	return p.t.cfg.Admit(p.id)
+}
+
+func (p *peer) oldReleaseError() error {
+	return fmt.Errorf("%w (member %s; member %s needs 0.8 or later)", ErrOldRelease, p.id, p.t.cfg.Self)
 }
 
 // agree compares what all stores must have in common.

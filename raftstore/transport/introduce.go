@@ -19,24 +19,23 @@ import (
 //
 // Its methods are called concurrently and may block.
 type Gatekeeper interface {
-	// Introduce runs on the dialing store. It calls send once, which returns ErrNoIntroductions if the peer has no
-	// Gatekeeper. An error prevents the stream.
+	// Introduce runs on the dialing store. It calls send once. An error prevents the stream.
 	Introduce(to raftid.StoreID, send func(request []byte) (response []byte, err error)) error
 	// Respond runs on the accepting store.
 	Respond(ctx context.Context, request []byte) ([]byte, error)
-	// Unintroduced decides whether to accept a stream from a peer that has no Gatekeeper.
-	Unintroduced(from raftid.StoreID) error
 }
 
-// ErrNoIntroductions means that the peer runs a release without introductions, or has no Gatekeeper.
-var ErrNoIntroductions = errors.New("the peer does not support membership changes")
+// A Responder is Gatekeeper.Respond.
+type Responder func(ctx context.Context, request []byte) ([]byte, error)
+
+// ErrOldRelease refuses a peer that lacks introductions or claims. Nothing else tells the releases before 0.8 apart.
+var ErrOldRelease = errors.New("the peer runs a release before 0.8")
 
 // ErrWrongPeer means that a peer's address leads to another node, as while DNS lags. That node's response says nothing
 // about this store, so it is not reported to Config.Refused. Gatekeeper.Introduce may wrap it.
 var ErrWrongPeer = errors.New("another node responds at the peer's address")
 
-// introducedKey marks streams that follow an introduction. Older releases ignore unknown metadata, whereas
-// they would refuse a longer hello.
+// introducedKey marks streams that follow an introduction.
 const introducedKey = "braid-introduced"
 
 func introduced(ctx context.Context) bool {
@@ -76,7 +75,7 @@ func Introduce(ctx context.Context, cfg Config, url string, request []byte) ([]b
 func sendIntroduction(ctx context.Context, conn *grpc.ClientConn, request []byte) (response []byte, err error) {
 	err = conn.Invoke(ctx, methodIntroduce, request, &response)
 	if status.Code(err) == codes.Unimplemented {
-		err = ErrNoIntroductions
+		err = ErrOldRelease
 	}
 	return response, explainProtocol(err)
 }
@@ -91,24 +90,36 @@ func (p *peer) introduce(ctx context.Context, conn *grpc.ClientConn) (context.Co
 	return metadata.AppendToOutgoingContext(ctx, introducedKey, "1"), err
 }
 
-func (t *Transport) serveIntroduction(_ any, s grpc.ServerStream) error {
+// RegisterIntroductions makes a server with ServerOptions serve only introductions, for a store that has no transport yet.
+func RegisterIntroductions(s grpc.ServiceRegistrar, respond Responder) {
+	s.RegisterService(&grpc.ServiceDesc{ServiceName: serviceName, Streams: []grpc.StreamDesc{introductions(respond)}}, nil)
+}
+
+func introductions(respond Responder) grpc.StreamDesc {
+	return grpc.StreamDesc{StreamName: "Introduce", Handler: func(_ any, s grpc.ServerStream) error {
+		var request []byte
+		if err := s.RecvMsg(&request); err != nil {
+			return err
+		}
+		response, err := respond(markDirect(s.Context()), request)
+		if err != nil {
+			return status.Error(codes.Unavailable, err.Error())
+		}
+		return s.SendMsg(response)
+	}}
+}
+
+// respond is the Responder of a transport.
+func (t *Transport) respond(ctx context.Context, request []byte) ([]byte, error) {
 	if t.cfg.Gatekeeper == nil {
-		return status.Error(codes.Unimplemented, ErrNoIntroductions.Error())
-	}
-	var request []byte
-	if err := s.RecvMsg(&request); err != nil {
-		return err
+		return nil, errors.New("the node takes no introductions")
 	}
 	if !t.enter() {
-		return status.Error(codes.Unavailable, "the node is starting or stopping")
+		return nil, errors.New("the node is starting or stopping")
 	}
 	defer t.leave()
-	ctx, cancel := context.WithCancel(s.Context())
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
-	response, err := t.cfg.Gatekeeper.Respond(markDirect(ctx), request)
-	if err != nil {
-		return status.Error(codes.Unavailable, err.Error())
-	}
-	return s.SendMsg(response)
+	return t.cfg.Gatekeeper.Respond(ctx, request)
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // routeGate tells each caller whether it has dialed directly.
-type routeGate struct{ versionGate }
+type routeGate struct{ echoGate }
 
 func (*routeGate) Respond(ctx context.Context, _ []byte) ([]byte, error) {
 	return strconv.AppendBool(nil, DialedDirectly(ctx)), nil

@@ -166,9 +166,9 @@ func (p *peer) say(method, said string, err error) string {
 	if f := p.t.cfg.Refused; f != nil {
 		switch {
 		case refused:
-			f(p.id, what)
-		case err == nil:
-			f(p.id, "")
+			f(p.id, errors.New(what))
+		case err == nil, errors.Is(err, ErrOldRelease):
+			f(p.id, err)
 		}
 	}
 	if what == said {
@@ -179,6 +179,8 @@ func (p *peer) say(method, said string, err error) string {
 		p.t.log.Info("connected to a peer", zap.Stringer("store", p.id))
 	case refused:
 		p.t.log.Error("peer refused this node", zap.Stringer("store", p.id), zap.String("reason", what))
+	case errors.Is(err, ErrOldRelease):
+		p.t.log.Error("refusing a peer that runs a release before 0.8; upgrade it", zap.Stringer("store", p.id))
 	case errors.Is(err, ErrWrongPeer):
 		p.t.log.Error("peer URL leads to another node; retrying until DNS or the URL is corrected", zap.Stringer("store", p.id), zap.Error(err))
 	default:

@@ -65,6 +65,8 @@ type peer struct {
 	probeNow, pingNow chan struct{}
 	// greetedFresh is set when a handshake says that the peer has no history, until Recheck.
 	greetedFresh atomic.Bool
+	// oldIncarnation is the last process of the peer that ran a release before 0.8, or zero.
+	oldIncarnation atomic.Uint64
 
 	alive   atomic.Bool
 	revived atomic.Bool // the listeners of OnUp have yet to be told

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -100,37 +101,30 @@ func TestRecheckOvertakenByOwnRegistration(t *testing.T) {
 	}
 }
 
-// versionGate accepts peers without introductions until strict is set.
-type versionGate struct{ strict atomic.Bool }
+// echoGate accepts every peer that introduces itself.
+type echoGate struct{}
 
-func (g *versionGate) Respond(_ context.Context, b []byte) ([]byte, error) { return b, nil }
+func (echoGate) Respond(_ context.Context, b []byte) ([]byte, error) { return b, nil }
 
-func (g *versionGate) Introduce(to raftid.StoreID, send func([]byte) ([]byte, error)) error {
+func (echoGate) Introduce(_ raftid.StoreID, send func([]byte) ([]byte, error)) error {
 	_, err := send([]byte("hello"))
-	if errors.Is(err, ErrNoIntroductions) {
-		return g.Unintroduced(to)
-	}
 	return err
 }
 
-func (g *versionGate) Unintroduced(raftid.StoreID) error {
-	if g.strict.Load() {
-		return ErrNoIntroductions
-	}
-	return nil
-}
-
-func TestPeerWithoutIntroductions(t *testing.T) {
-	gate := &versionGate{}
+func TestPeerWithoutIntroductionsIsRefused(t *testing.T) {
+	var refused atomic.Bool
 	nodes := cluster(t, 3, func(i int, c *Config) {
 		if i < 2 {
-			c.Gatekeeper = gate
+			c.Gatekeeper = echoGate{}
+			return
+		}
+		c.Refused = func(_ raftid.StoreID, reason error) {
+			refused.Store(reason != nil && strings.Contains(reason.Error(), ErrOldRelease.Error()))
 		}
 	}, serveEcho)
-	eventually(t, "a connection to the old peer", connected(nodes[0], nodes[2]))
-	gate.strict.Store(true)
-	nodes[0].Disconnect(2)
-	nodes[0].Disconnect(3)
-	eventually(t, "the end of the old peer's streams", separated(nodes[0], nodes[2]))
-	eventually(t, "a connection to the new peer", connected(nodes[0], nodes[1]))
+	eventually(t, "a connection to the current peer", connected(nodes[0], nodes[1]))
+	eventually(t, "the refusal of the old peer", refused.Load)
+	if nodes[0].Alive(3) {
+		t.Error("the old peer counts as alive")
+	}
 }

@@ -24,10 +24,6 @@ const (
 
 // queueProbe puts the claim first, so that the peer has it by the time that the probe makes this store count as up.
 func (p *peer) queueProbe(q *sendQueue, flags byte) {
-	if p.t.claim == nil {
-		q.push(p.probe(flags))
-		return
-	}
 	q.push(frame{kindClaim, encodeClaim(p.t.ownClaim())}, p.probe(flags))
 }
 

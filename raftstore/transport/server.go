@@ -49,7 +49,7 @@ func (t *Transport) Register(s grpc.ServiceRegistrar) {
 		Streams: []grpc.StreamDesc{
 			stream("Frames", t.serveFrames), stream("Calls", t.serveCalls), stream("Snapshot", t.serveSnapshot),
 			stream("Link", t.serveLink), stream("Tunnel", t.serveTunnel),
-			{StreamName: "Introduce", Handler: t.serveIntroduction},
+			introductions(t.respond),
 		},
 	}, t)
 }

@@ -77,9 +77,9 @@ type Config struct {
 	// not be heard: it could vote twice (A7). Both may be nil, and are called on any goroutine.
 	Fresh func() bool
 	Admit func(raftid.StoreID) error
-	// Refused is told that a peer refuses this store, again and again while it does, and with an
-	// empty reason that it does so no longer. Optional.
-	Refused func(store raftid.StoreID, reason string)
+	// Refused is told repeatedly that a peer refuses this store or has ErrOldRelease, and with a nil reason that a
+	// connection has succeeded. Optional.
+	Refused func(store raftid.StoreID, reason error)
 	// Gatekeeper, if not nil, exchanges introductions with a peer before each stream.
 	Gatekeeper Gatekeeper
 	// Peers are the initial URLs of all stores: http, https, unix or unixs. Self may be among

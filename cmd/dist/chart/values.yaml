@@ -16,7 +16,7 @@ replicas: 3
 regionReplicas: 5
 # History that is kept, such as 30m or 7d. "0" leaves compaction to the clients, such as kube-apiserver.
 autoCompactionRetention: 1h
-# More flags for every node. --hold-cluster-version is for upgrades only: a new cluster could add no members.
+# More flags for every node.
 extraArgs: []
 # For the members' containers, as in a pod's spec.
 extraEnv: []

@@ -146,8 +146,6 @@ zones.label is not one that Kubernetes copies to pods, so members have no zone w
 {{- $flag := splitList "=" . | first }}
 {{- if regexMatch (printf `(?m)^- "?%s(=|$)` (regexQuoteMeta $flag)) $flags }}
 extraArgs overrides {{ $flag }}, which the chart sets from other values.
-{{- else if and $.Release.IsInstall (regexMatch "^--hold-cluster-version(=true)?$" .) }}
-extraArgs holds --hold-cluster-version, with which a new cluster never gets past one member.
 {{- end }}
 {{- end }}
 {{- if ($v.upgrade).allowUnready }}

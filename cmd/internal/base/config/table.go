@@ -97,7 +97,7 @@ var Table = []Flag{
 		value: inverted(func(c *Config) *bool { return &c.DisableStrictReconfigCheck })},
 	{Name: "max-learners", Kind: Int, Default: "1", Usage: "Maximum number of learner members in the cluster.",
 		value: size(func(c *Config) *int64 { return &c.LearnerLimit })},
-	{Name: "hold-cluster-version", Kind: Bool, Default: "false", Usage: "Keep the cluster at its current version, so that an upgrade can be rolled back. At version 1, members and replicas cannot be changed.",
+	{Name: "hold-cluster-version", Kind: Bool, Default: "false", Usage: "Keep the cluster at its current version, so that an upgrade can be rolled back. It cannot keep a version below 6.",
 		value: boolean(func(c *Config) *bool { return &c.HoldClusterVersion })},
 	{Name: "force-new-cluster", Kind: Bool, Default: "false",
 		Usage: "Recover from a lost quorum as a one-member cluster. May lose recent writes; see \"braid recover --dry-run\".",

@@ -30,12 +30,10 @@ const (
 type SingleGroup struct {
 	// Restored is the revision and the floor of the restore, and Known the argument of Above.
 	Restored, Known mvcc.Revision
-	// Held says that this member keeps the cluster version from rising.
-	Held   bool
-	Oracle *oracle.Oracle
-	Host   *host.Host
-	Engine mvcc.Reader
-	Logger *zap.Logger
+	Oracle          *oracle.Oracle
+	Host            *host.Host
+	Engine          mvcc.Reader
+	Logger          *zap.Logger
 }
 
 // Await returns once the revision is raised and compacted. A founder must not serve clients before. Any leader can
@@ -50,10 +48,6 @@ func (s SingleGroup) Await(ctx context.Context) error {
 		written, err := s.written(ctx, mark.Rev)
 		if written || err != nil {
 			return err
-		}
-		if s.Held && mark.Rev == s.Restored {
-			return errors.New("a cluster that was restored for --single-group cannot raise its revision with --hold-cluster-version: " +
-				"remove that flag, or restore again with --bump-revision and --mark-compacted")
 		}
 		err = s.step(ctx, mark)
 		if err != nil && time.Since(logged) > stepTimeout {

@@ -3,6 +3,7 @@ package node
 import (
 	"time"
 
+	"braid/cmd/internal/server/member/peering"
 	"braid/pd"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
@@ -20,23 +21,11 @@ func (n *Node) bootstrap() *pd.Bootstrap {
 	}
 	switch {
 	case n.initialMode() == pdpb.SingleGroup:
-		b.Regions = []pdpb.Descriptor{n.initialPD()}
+		b.Regions = []pdpb.Descriptor{peering.InitialPD(&n.identity)}
 	case n.restored != nil:
 		b.Regions = n.restored.Regions(b.Stores, n.cfg.SplitKeys, n.initialReplicas())
 	default:
 		b.Regions = placement.InitialRegionsOnSets(b.Stores, n.cfg.SplitKeys, n.initialReplicas())
 	}
 	return b
-}
-
-// initialPD is pdGroup at bootstrap; it is zero on a node that joined later.
-func (n *Node) initialPD() pdpb.Descriptor {
-	switch founders := n.founders(); {
-	case len(founders) == 0:
-		return pdpb.Descriptor{}
-	case n.initialMode() == pdpb.SingleGroup:
-		return placement.InitialRegions(founders, nil, placement.SingleGroupFoundersMax)[0]
-	default:
-		return placement.InitialPD(founders)
-	}
 }

@@ -33,15 +33,8 @@ func (c *clusterView) Members(ctx context.Context, linearizable bool) ([]*pb.Mem
 	}
 	d, table := c.n.oracle.Directory(), c.n.table()
 	members := table.Members
-	switch {
-	case d == nil:
-	case d.Cluster != nil && d.Cluster.Version > table.Version:
+	if d != nil && d.Cluster != nil && d.Cluster.Version > table.Version {
 		members = d.Cluster.Members
-	case table.Level == pdpb.LevelStatic:
-		members = nil
-		for _, s := range d.Stores {
-			members = append(members, pdpb.Member{Store: s})
-		}
 	}
 	list := make([]*pb.Member, 0, len(members))
 	for _, s := range members {
@@ -57,7 +50,7 @@ func (c *clusterView) Members(ctx context.Context, linearizable bool) ([]*pb.Mem
 // syncMembers waits until the node knows of every completed membership change. A read point suffices for a
 // voter of the placement group; other nodes fetch directories apart from the stream of cuts.
 func (c *clusterView) syncMembers(ctx context.Context) error {
-	if table := c.n.table(); table.Level > pdpb.LevelStatic && !table.PD.HasRole(c.n.self, pdpb.Voter) {
+	if !c.n.table().PD.HasRole(c.n.self, pdpb.Voter) {
 		return c.n.membership.Sync(ctx)
 	}
 	p, err := c.n.oracle.Settings.ReadPoint(ctx)

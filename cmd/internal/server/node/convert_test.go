@@ -204,11 +204,7 @@ func TestConvertSoleMember(t *testing.T) {
 		}
 	}
 	n.listOnlyItself()
-	n.cfg.HoldClusterVersion = true
 	c.start(n)
-	refused("--hold-cluster-version")
-	n.cfg.HoldClusterVersion = false
-	c.restart(n)
 	n.addVoter(7, joiner)
 	refused(pdpb.RefusedChanging.Error())
 	ctx, client := within(t), n.client()

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -15,31 +16,26 @@ import (
 	"braid/cmd/internal/server/member/peering"
 	"braid/cmd/internal/server/oracle"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
+	"braid/raftstore/transport"
 	"braid/region/host"
 )
 
-// table returns the newest known member table without blocking. It is never nil: at level 1 it lists the founders.
+// table returns the newest known member table without blocking. It is never nil.
 // It can be ahead of the directory, or behind it by one sync of the identity.
 func (n *Node) table() *pdpb.Cluster { return n.peering.Table() }
 
 // founders returns the members that bootstrapped the cluster; none on a node that joined later.
 func (n *Node) founders() []pdpb.Store { return n.identity.Founders }
 
-// ensureLevel returns once the cluster version allows membership changes. exempt is a member being removed, or zero.
-func (n *Node) ensureLevel(ctx context.Context, exempt raftid.StoreID) error {
-	return n.peering.EnsureLevel(ctx, pdpb.LevelMembership, exempt)
-}
-
 // openIdentity finds out which member this node is: from its data directory, its flags or a running cluster.
-func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error) {
+func (n *Node) openIdentity(ctx context.Context, ports *ports) (s *peering.Startup, err error) {
 	if err := n.openRestored(ctx); err != nil {
 		return nil, err
 	}
 	if err := n.discover(ctx); err != nil {
 		return nil, err
 	}
-	s = &peering.Startup{Flags: n.cfg, Patience: n.tuning.refusedFor}
+	s = &peering.Startup{Flags: n.cfg, Patience: n.tuning.refusedFor, Introductions: ports.serveIntroductions}
 	if n.cfg.SingleGroup || n.cfg.Standby.Enabled() || n.restored.IsStandby() {
 		s.Mode = pdpb.SingleGroup
 	}
@@ -47,7 +43,7 @@ func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error)
 		return nil, err
 	}
 	if n.restored != nil {
-		s.Restored, s.Cluster = &n.restored.Restored, n.restored.Cluster
+		s.Restored, s.Cluster, s.Recovered = &n.restored.Restored, n.restored.Cluster, n.restored.Recovered
 	}
 	if n.identity, err = s.Open(ctx); err != nil {
 		return nil, err
@@ -61,13 +57,9 @@ func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error)
 	return s, nil
 }
 
-// openPeering needs the storage: an older release's directory has its members only there.
-func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) {
-	if n.identity, err = s.CompleteIdentity(ctx, n.identity, n.wal, n.engine); err != nil {
-		return err
-	}
+func (n *Node) openPeering(s *peering.Startup) error {
 	n.peering = peering.NewAgent(peering.Config{
-		Dir: n.dataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
+		Dir: n.dataDir, Identity: n.identity, Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
 		PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), ListenURLs: peering.ListenURLs(n.cfg.ListenPeerURLs, n.log),
 		Admit: n.cfg.AdmitMembers, Dial: s.Dial, Stop: n.fail, Logger: n.log,
 	})
@@ -199,6 +191,9 @@ func (n *Node) join(ctx context.Context) error {
 // checkRefusals returns an error if too many members refuse this node for it to join.
 func (n *Node) checkRefusals() error {
 	err := n.refusals.hopeless(n.table(), n.tuning.refusedFor)
+	if errors.Is(err, transport.ErrOldRelease) {
+		return fmt.Errorf("%w; upgrade all members to 0.8 first, or stop them all before you start this release; the previous release can still use %s", err, n.cfg.DataDir)
+	}
 	if err != nil && n.identity.Joining && n.restored != nil && !n.restored.IsStandby() {
 		return fmt.Errorf("%w; founders need the same cluster flags, and the same restore; %s", err, admission.GenerationAdvice)
 	}
@@ -220,16 +215,19 @@ func (n *Node) register(ctx context.Context) error {
 	return n.oracle.RegisterStore(ctx, pdpb.Store{ID: n.self, Name: n.cfg.Name, PeerURLs: me.PeerURLs, ClientURLs: urlStrings(n.cfg.AdvertiseClientURLs)})
 }
 
-// raiseNewCluster lets a new cluster serve its first request at the newest version. If that fails, the agent keeps
-// trying, and logs who holds the version.
-func (n *Node) raiseNewCluster(ctx context.Context) {
-	if !n.identity.Joining {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+// untilFatal runs a step of the start, and ends it if the node fails.
+func (n *Node) untilFatal(ctx context.Context, step func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if err := n.peering.EnsureLevel(ctx, pdpb.LevelMax, 0); err != nil {
-		n.log.Debug("new cluster starts below the newest version", zap.Error(err))
+	done := make(chan error, 1)
+	go func() { done <- step(ctx) }()
+	select {
+	case err := <-done:
+		return err
+	case err := <-n.fatal:
+		cancel()
+		<-done
+		return err
 	}
 }
 

@@ -217,56 +217,12 @@ func TestRegressedLogStopsMember(t *testing.T) {
 	victim.refusesToStart("outdated copy", "member remove", "member add")
 }
 
-// The identities are reduced to what a release without membership writes, and the flags rewritten as kubeadm does.
-func TestUpgradeWithRewrittenFlags(t *testing.T) {
-	inEachMode(t, func(t *testing.T, mode func(*config.Config)) {
-		c := newCluster(t, 3, mode, holdVersion)
-		c.start(c.nodes...)
-		c.nodes[0].put("a", "1")
-		for _, n := range c.nodes {
-			n.get("a") // it has applied all registrations
-		}
-		c.noError(c.nodes[0].n.engine.Flush())
-		c.stop(c.nodes...)
-		for i, n := range c.nodes {
-			id := n.storedIdentity()
-			c.noError(os.WriteFile(filepath.Join(n.cfg.DataDir, datadir.IdentityFile), fmt.Appendf(nil,
-				`{"format": 1, "clusterID": %d, "storeID": %d, "name": %q, "mode": %q, "starts": 1}`, id.ClusterID, uint64(id.StoreID), id.Name, id.Mode), 0o600))
-			n.listOnlyItself()
-			n.cfg.HoldClusterVersion = i == 2
-		}
-		c.start(c.nodes...)
-		first, holder := c.nodes[0], c.nodes[2]
-		blocked := func(want admission.Obstacle) {
-			c.eventually(string(want), func() bool {
-				var held *admission.LevelError
-				if err := first.n.ensureLevel(within(t), 0); !errors.As(err, &held) || first.storedIdentity().Format != pdpb.LevelStatic {
-					t.Fatalf("the version is not held: %v", err)
-				}
-				return held.Name == holder.cfg.Name && held.Obstacle == want
-			})
-		}
-		blocked(admission.Held)
-		dead := holder.n.self
-		c.stop(holder)
-		blocked(admission.Unreachable)
-		c.noError(first.n.ensureLevel(within(t), dead))
-		c.start(holder)
-		for _, n := range c.nodes {
-			if id := n.storedIdentity(); id.Format != pdpb.LevelMembership || len(n.n.table().Members) != 3 || n.get("a") != "1" {
-				t.Errorf("%s: identity %+v, a is %q", n.cfg.Name, id, n.get("a"))
-			}
-		}
-	})
-}
-
 func TestDataDirectoryIsExclusiveAndPrivate(t *testing.T) {
 	c := newCluster(t, 1)
 	n, second := c.nodes[0], newCluster(t, 1).nodes[0]
 	dir := n.cfg.DataDir
 	c.noError(errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o755)))
 	c.start(n)
-	c.noError(n.n.peering.EnsureLevel(within(t), pdpb.LevelMax, 0))
 	n.put("a", "1")
 	c.noError(n.n.engine.Flush())
 	file := snapshot(t, n.client())

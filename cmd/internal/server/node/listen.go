@@ -33,6 +33,7 @@ type ports struct {
 	clients        []clientPort
 	peers, metrics []boundListener
 	opened         []net.Listener
+	peerLimit      *listeners.Limit
 }
 
 // open binds the listeners for clients, peers and metrics. close must follow, even after an error.
@@ -52,6 +53,7 @@ func (p *ports) open(registry prometheus.Registerer) error {
 	if p.clients, err = p.listenClients(limits.Clients); err != nil {
 		return err
 	}
+	p.peerLimit = limits.Peers
 	if p.peers, err = p.listenPeers(limits.Peers); err != nil {
 		return err
 	}

@@ -66,21 +66,6 @@ func TestLogsShowStagesAndLeaders(t *testing.T) {
 	})
 }
 
-// The first release cannot decode a request for stage times.
-func TestForwardedWriteHasNoLeaderStagesAtLevel1(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs a cluster")
-	}
-	t.Parallel()
-	c := newCluster(t, 2, logEveryRequest, func(c *config.Config) { c.HoldClusterVersion = true })
-	c.start(c.nodes...)
-	c.eventually("a write is forwarded without them", func() bool {
-		n := c.replicaOf("a", false)
-		_, err := n.kv.Put(within(t), &pb.PutRequest{Key: []byte("a")})
-		return err == nil && slices.Contains(n.lastStages(), "forward") && !slices.Contains(n.lastStages(), "apply")
-	})
-}
-
 func TestSplitKeyIsLoggedAsText(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)

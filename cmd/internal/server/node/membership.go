@@ -2,12 +2,9 @@ package node
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/members"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
@@ -21,13 +18,6 @@ func (n *Node) openMembership() {
 		Connected: func(id raftid.StoreID) (time.Duration, bool) { return n.net.ConnectedFor(id), n.net.Alive(id) },
 		Transfer:  n.store.Leaders.Transfer, Policy: n.schedulerPolicy(), Store: n.store.Load,
 		AdmitChange: func(ctx context.Context, c pdpb.PeerChange) error { return n.repair.Checker().AdmitChange(ctx, c) },
-		EnsureLevel: func(ctx context.Context, exempt raftid.StoreID) error {
-			err := n.ensureLevel(ctx, exempt)
-			if _, held := errors.AsType[*admission.LevelError](err); held {
-				return fmt.Errorf("%w: %w", pdpb.RefusedLevel, err)
-			}
-			return err
-		},
 	})
 	n.registry.MustRegister(n.membership.Metrics())
 }

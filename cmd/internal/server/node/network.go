@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
@@ -68,12 +69,7 @@ func downAfter(cfg *config.Config) time.Duration {
 func (n *Node) servePeers(peers []boundListener) {
 	n.net.Start()
 	for _, l := range peers {
-		opts := append(transport.ServerOptions(),
-			grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}))
-		if l.tls != nil {
-			opts = append(opts, grpc.Creds(credentials.NewTLS(l.tls)))
-		}
-		srv := grpc.NewServer(opts...)
+		srv := newPeerServer(l)
 		n.net.Register(srv)
 		n.onClose(func(context.Context) error { srv.Stop(); return nil })
 		n.tasks.Go(func(context.Context) {
@@ -84,7 +80,41 @@ func (n *Node) servePeers(peers []boundListener) {
 	}
 }
 
-// refusals are the peers that refuse this node at present. Another node at a peer's address is not among them.
+func newPeerServer(l boundListener) *grpc.Server {
+	opts := append(transport.ServerOptions(),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}))
+	if l.tls != nil {
+		opts = append(opts, grpc.Creds(credentials.NewTLS(l.tls)))
+	}
+	return grpc.NewServer(opts...)
+}
+
+// serveIntroductions serves peers before there is a transport. A gRPC server closes its listener, so stop binds the
+// ports again.
+func (p *ports) serveIntroductions(respond transport.Responder) (stop func() error) {
+	var serving errgroup.Group
+	var servers []*grpc.Server
+	for _, l := range p.peers {
+		srv := newPeerServer(l)
+		transport.RegisterIntroductions(srv, respond)
+		servers = append(servers, srv)
+		serving.Go(func() error { return srv.Serve(l.Listener) })
+	}
+	return func() (err error) {
+		for _, srv := range servers {
+			srv.Stop()
+		}
+		err = serving.Wait()
+		if err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+			return fmt.Errorf("failed to serve peers: %w", err)
+		}
+		p.peers, err = p.listenPeers(p.peerLimit)
+		return err
+	}
+}
+
+// refusals are the peers that refuse this node at present, or are too old for it. Another node at a peer's address is
+// not among them.
 type refusals struct {
 	mu     sync.Mutex
 	byPeer map[raftid.StoreID]refusal
@@ -92,18 +122,18 @@ type refusals struct {
 
 // refusal counts by how long it was repeated, because a peer that has fallen silent may have changed its mind.
 type refusal struct {
-	reason      string
+	reason      error
 	first, last time.Time
 }
 
-func (r *refusals) note(peer raftid.StoreID, reason string) {
+func (r *refusals) note(peer raftid.StoreID, reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	old, ok := r.byPeer[peer]
 	switch {
-	case reason == "":
+	case reason == nil:
 		delete(r.byPeer, peer)
-	case !ok || old.reason != reason:
+	case !ok || old.reason.Error() != reason.Error():
 		if r.byPeer == nil {
 			r.byPeer = map[raftid.StoreID]refusal{}
 		}
@@ -118,7 +148,8 @@ func (r *refusals) note(peer raftid.StoreID, reason string) {
 func (r *refusals) hopeless(table *pdpb.Cluster, after time.Duration) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	members, count, reason := 0, 0, ""
+	var members, count int
+	var reason error
 	for _, m := range table.Members {
 		if !m.CanVote() {
 			continue
@@ -132,7 +163,10 @@ func (r *refusals) hopeless(table *pdpb.Cluster, after time.Duration) error {
 	if members-count >= members/2+1 || count == 0 {
 		return nil
 	}
-	return fmt.Errorf("%d of %d members refuse this node: %s", count, members, reason)
+	if errors.Is(reason, transport.ErrOldRelease) {
+		return fmt.Errorf("this node cannot work with %d of %d members: %w", count, members, reason)
+	}
+	return fmt.Errorf("%d of %d members refuse this node: %w", count, members, reason)
 }
 
 // leavePeers lets the writes that peers have forwarded finish, and keeps further ones away.

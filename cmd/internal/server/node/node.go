@@ -229,7 +229,7 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.servePorts(ports.clients, ports.metrics)
-	startup, err := n.openDataDir(ctx)
+	startup, err := n.openDataDir(ctx, ports)
 	if err != nil {
 		return err
 	}
@@ -240,7 +240,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.openStorage(ctx); err != nil {
 		return err
 	}
-	if err := n.openPeering(ctx, startup); err != nil {
+	if err := n.openPeering(startup); err != nil {
 		return err
 	}
 	n.onClose(n.closeServices)
@@ -258,10 +258,12 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.join(ctx); err != nil {
 		return err
 	}
+	if err := n.untilFatal(ctx, n.peering.AwaitLevelMin); err != nil {
+		return err
+	}
 	if err := n.standby.CheckFlags(); err != nil {
 		return err
 	}
-	n.raiseNewCluster(ctx)
 	if err := n.awaitPromotion(ctx); err != nil {
 		return err
 	}

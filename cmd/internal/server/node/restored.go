@@ -13,7 +13,6 @@ import (
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/recovery/raise"
-	"braid/pd/pdpb"
 )
 
 // mayListMembers reports whether dir may make the cluster flags irrelevant. If it does not, a first start checks them.
@@ -57,21 +56,10 @@ func (n *Node) awaitRaise(ctx context.Context) error {
 		return nil
 	}
 	single := raise.SingleGroup{
-		Restored: n.restored.Revision, Known: n.restored.RaiseAbove, Held: n.cfg.HoldClusterVersion && n.table().Level < pdpb.LevelImport,
+		Restored: n.restored.Revision, Known: n.restored.RaiseAbove,
 		Oracle: n.oracle, Host: n.host, Engine: n.engine, Logger: n.log,
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	done := make(chan error, 1)
-	go func() { done <- single.Await(ctx) }()
-	select {
-	case err := <-done:
-		return err
-	case err := <-n.fatal:
-		cancel()
-		<-done
-		return err
-	}
+	return n.untilFatal(ctx, single.Await)
 }
 
 // restoredShare reports whether the data directory was restored with only this member's ranges.

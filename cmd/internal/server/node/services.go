@@ -17,6 +17,7 @@ import (
 	"braid/cmd/internal/server/diagnose/survey"
 	"braid/cmd/internal/server/diagnose/zones"
 	"braid/cmd/internal/server/limit"
+	"braid/cmd/internal/server/member/peering"
 	"braid/cmd/internal/server/oracle"
 	"braid/cmd/internal/server/store"
 	"braid/cmd/internal/server/usage"
@@ -144,7 +145,7 @@ func (n *Node) closeServices(context.Context) (err error) {
 
 func (n *Node) openOracle() (err error) {
 	cfg := oracle.Config{
-		Self: n.self, Starts: n.identity.Starts, InitialMode: n.initialMode(), Bootstrap: n.bootstrap(), InitialPD: n.initialPD(), Table: n.table,
+		Self: n.self, Starts: n.identity.Starts, InitialMode: n.initialMode(), Bootstrap: n.bootstrap(), InitialPD: peering.InitialPD(&n.identity), Table: n.table,
 		Network: n.net, Raft: n.raft, WAL: n.wal, Host: n.host, Pins: n.pins,
 		ElectionTicks: n.cfg.ElectionTicks(), DownAfter: downAfter(n.cfg), RequestTimeout: n.requestTimeout(),
 		Pacing: n.metrics.pdPacing(), Metrics: n.metrics.pd(), OnReadPoint: n.metrics.onReadPoint, Fail: n.fail, Logger: n.log,

@@ -29,7 +29,7 @@ import (
 const firstSegmentBytes = 1 << 20
 
 // openDataDir locks and prepares the data directory, and finds out which member this node is.
-func (n *Node) openDataDir(ctx context.Context) (*peering.Startup, error) {
+func (n *Node) openDataDir(ctx context.Context, ports *ports) (*peering.Startup, error) {
 	lock, err := datadir.Lock(n.cfg.DataDir)
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func (n *Node) openDataDir(ctx context.Context) (*peering.Startup, error) {
 	if err := n.recoverDataDir(ctx); err != nil {
 		return nil, err
 	}
-	startup, err := n.openIdentity(ctx)
+	startup, err := n.openIdentity(ctx, ports)
 	if err != nil {
 		return nil, err
 	}

@@ -72,7 +72,7 @@ func TestWipedSoleFounder(t *testing.T) {
 func TestIdentityWithoutLogIsRefused(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	c := newCluster(t, 2, holdVersion)
+	c := newCluster(t, 2)
 	c.start(c.nodes...)
 	c.nodes[0].put("a", "1")
 	c.stop(c.nodes...)

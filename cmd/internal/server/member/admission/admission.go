@@ -110,8 +110,7 @@ func SameCluster(id *datadir.Identity, s *admissionpb.Status) bool {
 
 // Meet takes in a peer's status. An error forbids the connection; the returned identity counts in either case.
 //
-// A run is recorded only from a response. Releases before 0.6 are exempt from N8, and a copy that runs one must not
-// make the real member look outdated merely by calling.
+// A run is recorded only from a response, so that a copy cannot make the real member look outdated merely by calling.
 func Meet(id datadir.Identity, s *admissionpb.Status, contact Contact, mutants Mutants) (datadir.Identity, error) {
 	peer := raftid.StoreID(s.GetStoreId())
 	if !SameCluster(&id, s) || mutants.JudgeBeforeExchange && !isMember(&id, peer) {

@@ -109,14 +109,12 @@ func TestNextStep(t *testing.T) {
 		step     Step
 		obstacle Obstacle
 	}{
-		"all support it":  {Participant{started, Support{2, 1, false}, true, false}, 1, Promise, ""},
-		"promise missing": {Participant{started, Support{2, 1, false}, true, false}, 2, Wait, NoPromise},
-		"promised, down":  {Participant{started, Support{2, 2, false}, false, false}, 2, Raise, ""},
-		"held":            {Participant{started, Support{2, 1, true}, true, false}, 1, Wait, Held},
+		"all support it":  {Participant{started, Support{2, 1, false}, true}, 1, Promise, ""},
+		"promise missing": {Participant{started, Support{2, 1, false}, true}, 2, Wait, NoPromise},
+		"promised, down":  {Participant{started, Support{2, 2, false}, false}, 2, Raise, ""},
+		"held":            {Participant{started, Support{2, 1, true}, true}, 1, Wait, Held},
 		"old, starting":   {Participant{Support: Support{1, 1, false}, Alive: true}, 1, Wait, OldRelease},
-		"old, removing":   {Participant{started, Support{1, 1, false}, true, true}, 1, Wait, OldRelease},
-		"down":            {Participant{started, Support{2, 1, false}, false, false}, 1, Wait, Unreachable},
-		"down, removing":  {Participant{Member: started, Removing: true}, 2, Raise, ""},
+		"down":            {Participant{started, Support{2, 1, false}, false}, 1, Wait, Unreachable},
 		"never started":   {Participant{}, 2, Raise, ""},
 	} {
 		self := Participant{Support: Support{Max: 3, Promised: tc.promised}, Alive: true}
@@ -202,7 +200,7 @@ func TestIdentify(t *testing.T) {
 		"too many learner members":           func(_ *Applicant, m *pdpb.Member) { m.State = pdpb.MemberLearner },
 	} {
 		peer := member(1, 1)
-		peer.Table = table(2, 1, 2, 3, 4)
+		peer.Table, peer.Format = table(2, 1, 2, 3, 4), pdpb.LevelMin
 		a := &Applicant{Name: "n4", Mode: "m", Terms: "t", Listed: stores(4, 3, 2, 1), Claim: 7, SameURLs: func(_, _ []string) bool { return false }}
 		change(a, &peer.Table.Members[3])
 		id, err := a.Identify(Describe(peer))
@@ -227,5 +225,14 @@ func TestStrangerStopsOnlySoleVoter(t *testing.T) {
 		if err == nil || next.Outdated != stops || next.Table.Version != 1 {
 			t.Errorf("beside a %v: outdated %t, table version %d, %v", state, next.Outdated, next.Table.Version, err)
 		}
+	}
+}
+
+func TestJoinNeedsCurrentLevel(t *testing.T) {
+	peer := member(1, 1)
+	peer.Table = table(2, 1, 2, 3, 4)
+	a := &Applicant{Name: "n4", Mode: "m", Terms: "t", Listed: stores(1, 2, 3, 4), Claim: 7}
+	if _, err := a.Identify(Describe(peer)); err == nil || !strings.Contains(err.Error(), "upgrade the cluster first") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -16,7 +16,7 @@ const JoinAdvice = `to join a running cluster, run "etcdctl member add" and star
 
 // Describe returns what a joining node needs to know.
 func Describe(id *datadir.Identity) *admissionpb.Description {
-	d := &admissionpb.Description{ClusterId: id.ClusterID, Terms: id.Terms, Mode: id.Mode, WasSingleGroup: id.WasSingleGroup}
+	d := &admissionpb.Description{ClusterId: id.ClusterID, Terms: id.Terms, Mode: id.Mode, WasSingleGroup: id.WasSingleGroup, LevelPromised: uint32(id.Format)}
 	for _, s := range id.Founders {
 		_, started := id.Started[s.ID]
 		d.Founders = append(d.Founders, &admissionpb.Founder{Id: uint64(s.ID), Name: s.Name, PeerUrls: s.PeerURLs, Started: started || s.ID == id.StoreID})
@@ -29,7 +29,8 @@ func Describe(id *datadir.Identity) *admissionpb.Description {
 
 // Described returns the part of an identity that all members share.
 func Described(d *admissionpb.Description) (id datadir.Identity, err error) {
-	id = datadir.Identity{Format: pdpb.LevelStatic, ClusterID: d.GetClusterId(), Terms: d.GetTerms(), Mode: d.GetMode(), WasSingleGroup: d.GetWasSingleGroup()}
+	promised := max(pdpb.Level(d.GetLevelPromised()), pdpb.LevelStatic)
+	id = datadir.Identity{Format: promised, ClusterID: d.GetClusterId(), Terms: d.GetTerms(), Mode: d.GetMode(), WasSingleGroup: d.GetWasSingleGroup()}
 	for _, f := range d.GetFounders() {
 		id.Founders = append(id.Founders, pdpb.Store{ID: raftid.StoreID(f.Id), Name: f.Name, PeerURLs: f.PeerUrls})
 		if f.Started {
@@ -86,6 +87,8 @@ func (a *Applicant) Identify(d *admissionpb.Description) (datadir.Identity, erro
 		return id, &LostDataError{Member: self.ID}
 	case id.Format > pdpb.LevelMax:
 		return id, fmt.Errorf("incompatible with current running cluster: it has cluster version %d, and this release supports only %d", id.Format, pdpb.LevelMax)
+	case id.Format < pdpb.LevelMin:
+		return id, fmt.Errorf("incompatible with current running cluster: it has cluster version %d, and this release needs %d; upgrade the cluster first", id.Format, pdpb.LevelMin)
 	case id.Mode != a.Mode:
 		return id, fmt.Errorf("incompatible with current running cluster: it runs in %s mode; set --single-group, or for a standby --standby-of, on all members or on none", id.Mode)
 	case id.Table == nil && !founder:

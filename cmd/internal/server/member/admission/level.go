@@ -18,8 +18,6 @@ type Participant struct {
 	pdpb.Member
 	Support
 	Alive bool
-	// Removing is set when an operator has asked to remove the member.
-	Removing bool
 }
 
 // Step is the next action of an upgrade.
@@ -68,8 +66,7 @@ func CheckSupport(peer raftid.StoreID, supported, promised pdpb.Level) error {
 
 // NextStep decides how self advances the cluster to a level (V2). Wait comes with the reason.
 //
-// A member that is down is exempt if it has never started or is being removed: should it appear with an older
-// release, those who have promised refuse it.
+// A member that has never started is exempt: should it appear with an older release, those who have promised refuse it.
 func NextStep(self raftid.StoreID, level pdpb.Level, members []Participant, mutants Mutants) (Step, *LevelError) {
 	var unreachable, unpromised *LevelError
 	promised := false
@@ -78,7 +75,7 @@ func NextStep(self raftid.StoreID, level pdpb.Level, members []Participant, muta
 		switch {
 		case m.Promised >= level:
 			promised = promised || m.ID == self
-		case !m.Alive && (m.Removing || !m.Started && m.Max == 0):
+		case !m.Alive && !m.Started && m.Max == 0:
 		case !m.Alive || m.Max == 0:
 			unreachable = because(Unreachable)
 		case m.Max < level:

@@ -55,9 +55,7 @@ type Config struct {
 	// AdmitChange, if set, may delay or refuse a step that demotes a voter of a group that this store leads.
 	AdmitChange func(context.Context, pdpb.PeerChange) error
 	// Transfer asks a group's leader to transfer leadership; if optional, only to a replica that keeps up.
-	Transfer func(ctx context.Context, leader raftid.StoreID, group raftid.GroupID, to raftid.ReplicaID, optional bool) error
-	// EnsureLevel raises the cluster version if need be, without the consent of an exempt member that is down.
-	EnsureLevel func(ctx context.Context, exempt raftid.StoreID) error
+	Transfer    func(ctx context.Context, leader raftid.StoreID, group raftid.GroupID, to raftid.ReplicaID, optional bool) error
 	Strict      bool // etcd's --strict-reconfig-check
 	LearnersMax int
 	Logger      *zap.Logger

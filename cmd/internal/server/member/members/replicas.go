@@ -15,11 +15,8 @@ const roomRetry = 250 * time.Millisecond
 
 // SetReplicas changes the replica setting (N7), and returns the previous one. It does not wait for the groups.
 func (s *Service) SetReplicas(ctx context.Context, replicas int) (previous int, err error) {
-	switch {
-	case s.singleGroup():
+	if s.singleGroup() {
 		return 0, pdpb.RefusedSingleGroup
-	case s.cfg.Peers.Table().Level < pdpb.LevelMembership:
-		return 0, pdpb.RefusedReplicasLevel
 	}
 	if err := s.Sync(ctx); err != nil {
 		return 0, err

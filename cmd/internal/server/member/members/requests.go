@@ -117,8 +117,7 @@ func (s *Service) EnsurePDVoter(ctx context.Context, store raftid.StoreID) error
 	})
 }
 
-// Sync returns once the local member table includes every change that completed before the call. The cluster
-// must be at level 2.
+// Sync returns once the local member table includes every change that completed before the call.
 func (s *Service) Sync(ctx context.Context) error {
 	res, _, err := s.propose(ctx, &pdpb.Command{Kind: pdpb.ReadTable})
 	if err != nil {
@@ -141,20 +140,7 @@ func (s *Service) awaitTable(ctx context.Context, c *pdpb.Cluster) error {
 
 // submit orders a command and waits until it shows locally.
 func (s *Service) submit(ctx context.Context, cmd pdpb.Command) error {
-	var exempt raftid.StoreID
-	if cmd.Kind == pdpb.RemoveMember {
-		exempt = cmd.Member
-		// Raising the version without the member cannot be undone, so it needs the permit too.
-		if s.cfg.Peers.Table().Level < pdpb.LevelMembership {
-			if err := router.CheckPermit(ctx); err != nil {
-				return err
-			}
-		}
-	}
-	err := s.cfg.EnsureLevel(ctx, exempt)
-	if err == nil {
-		err = await(ctx, func() bool { _, ok := s.view(); return ok })
-	}
+	err := await(ctx, func() bool { _, ok := s.view(); return ok })
 	if err == nil {
 		err = s.checkAndPropose(ctx, &cmd)
 	}

@@ -4,8 +4,8 @@
 // Package admission makes the decisions. This package stores them and carries the messages. Nothing becomes
 // visible, locally or to a peer, before it is durable.
 //
-// A node calls Open, CompleteIdentity and NewAgent, gives the agent to its transport as the Gatekeeper, and then
-// calls Attach and Run. It calls CheckPeers, FinishJoining and Registered before it serves clients.
+// A node calls Open and NewAgent, gives the agent to its transport as the Gatekeeper, and then calls Attach and Run.
+// It calls CheckPeers, FinishJoining, Registered and AwaitLevelMin before it serves clients.
 package peering
 
 import (
@@ -58,10 +58,8 @@ type Placement interface {
 type Config struct {
 	Dir      *dirhandle.Dir
 	Identity datadir.Identity // as stored in Dir
-	// InitialPD is the placement group as the founders bootstrap it.
-	InitialPD pdpb.Descriptor
-	Hold      bool // --hold-cluster-version
-	Replicas  int  // --region-replicas
+	Hold     bool             // --hold-cluster-version
+	Replicas int              // --region-replicas
 	// PeerURLs is --initial-advertise-peer-urls, and Dial holds the settings for connecting to peers.
 	PeerURLs []string
 	Dial     transport.Config
@@ -91,9 +89,8 @@ type Agent struct {
 	updateMu sync.Mutex
 	departed map[raftid.StoreID]departure
 
-	mu       sync.Mutex
-	peers    map[raftid.StoreID]*peer
-	removing map[raftid.StoreID]bool // members whose removal was requested at level 1
+	mu    sync.Mutex
+	peers map[raftid.StoreID]*peer
 }
 
 // view is an immutable copy of the durable state.
@@ -112,10 +109,10 @@ type departure struct {
 func NewAgent(cfg Config) *Agent {
 	a := &Agent{
 		cfg: cfg, log: cfg.Logger, self: cfg.Identity.StoreID, wake: make(chan struct{}, 1),
-		departed: map[raftid.StoreID]departure{}, peers: map[raftid.StoreID]*peer{}, removing: map[raftid.StoreID]bool{},
+		departed: map[raftid.StoreID]departure{}, peers: map[raftid.StoreID]*peer{},
 		rivals: rivals{contacts: map[rivalKey]rivalContact{}, unwritten: func() bool { return admission.IsFounding(&cfg.Identity) }},
 	}
-	a.view.Store(&view{id: cfg.Identity, table: a.tableOf(&cfg.Identity), changed: make(chan struct{})})
+	a.view.Store(&view{id: cfg.Identity, table: tableOf(&cfg.Identity), changed: make(chan struct{})})
 	a.applyConsent()
 	return a
 }
@@ -133,11 +130,11 @@ func (a *Agent) applyConsent() {
 	}
 }
 
-func (a *Agent) tableOf(id *datadir.Identity) *pdpb.Cluster {
+func tableOf(id *datadir.Identity) *pdpb.Cluster {
 	if id.Table != nil {
 		return id.Table
 	}
-	return &pdpb.Cluster{Level: pdpb.LevelStatic, Members: admission.Members(id), PD: a.cfg.InitialPD}
+	return &pdpb.Cluster{Level: pdpb.LevelStatic, Members: admission.Members(id), PD: InitialPD(id)}
 }
 
 // Attach connects the agent to PD and to a transport that has not been started.
@@ -153,7 +150,7 @@ func (a *Agent) Attach(net *transport.Transport, placement Placement) error {
 	return nil
 }
 
-// Table returns the newest known member table without blocking. At level 1 it has version 0 and lists the founders.
+// Table returns the newest known member table without blocking. Until a start has raised level 1, it lists the founders.
 func (a *Agent) Table() *pdpb.Cluster { return a.view.Load().table }
 
 // NameOf returns the name of a present or removed member, or "" if this node has never known it.
@@ -251,7 +248,7 @@ func (a *Agent) update(change func(datadir.Identity) datadir.Identity) error {
 		a.cfg.Stop(err)
 		return err
 	}
-	if table := a.tableOf(&next.id); !reflect.DeepEqual(table, old.table) {
+	if table := tableOf(&next.id); !reflect.DeepEqual(table, old.table) {
 		next.table, next.changed = table, make(chan struct{})
 		a.noteChangesLocked(old.table, table)
 		a.setPeersLocked(table)
@@ -291,7 +288,7 @@ func (a *Agent) closeContradicted(old, next *datadir.Identity) {
 // noteChangesLocked logs member changes in etcd's words, and starts the grace period of removed members.
 func (a *Agent) noteChangesLocked(old, next *pdpb.Cluster) {
 	if next.Level > old.Level {
-		a.log.Log(a.stepSeverity(next.Level), "raised cluster version", zap.Uint32("from", uint32(old.Level)), zap.Uint32("to", uint32(next.Level)))
+		a.log.Log(stepSeverity(next.Level), "raised cluster version", zap.Uint32("from", uint32(old.Level)), zap.Uint32("to", uint32(next.Level)))
 	}
 	if old.Level == pdpb.LevelStatic {
 		a.checkReplicas(next)
@@ -351,7 +348,7 @@ func (a *Agent) dropDeparted() {
 func (a *Agent) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { a.upgrade(ctx) })
+	wg.Go(func() { a.raiseLevel(ctx) })
 	wg.Go(func() { a.logFormerRivals(ctx) })
 	tick := time.NewTicker(idleInterval)
 	defer tick.Stop()

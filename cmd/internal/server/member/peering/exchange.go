@@ -33,8 +33,7 @@ type peer struct {
 // outOfSync reports whether an exchange would tell either side something new.
 func (p *peer) outOfSync(v *view, id raftid.StoreID) bool {
 	seen, started := v.id.Started[id]
-	return p.support.Max > pdpb.LevelStatic &&
-		(p.tableVersion < v.table.Version || p.support.Promised < v.id.Format || started && seen.Start < p.run.Start)
+	return p.tableVersion < v.table.Version || p.support.Promised < v.id.Format || started && seen.Start < p.run.Start
 }
 
 // exchangeWithPeers sends changes over existing connections. A member without a replica of pd, or one that was
@@ -110,9 +109,6 @@ func (a *Agent) status(to raftid.StoreID, tableVersion uint64) *admissionpb.Stat
 func (a *Agent) Introduce(to raftid.StoreID, send func([]byte) ([]byte, error)) error {
 	status := a.status(to, a.peer(to).tableVersion)
 	response, err := roundTrip(&admissionpb.Request{Status: status, To: uint64(to)}, send)
-	if errors.Is(err, transport.ErrNoIntroductions) {
-		return a.Unintroduced(to)
-	}
 	if err != nil {
 		return err
 	}
@@ -146,17 +142,6 @@ func (a *Agent) checkResponder(to raftid.StoreID, s *admissionpb.Status) error {
 	if responder := raftid.StoreID(s.GetStoreId()); responder != to {
 		return fmt.Errorf("%w: store ID mismatch: it is member %s, not %s", transport.ErrWrongPeer, responder, to)
 	}
-	return nil
-}
-
-// Unintroduced implements transport.Gatekeeper. Such a peer supports only level 1.
-func (a *Agent) Unintroduced(from raftid.StoreID) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if err := admission.CheckSupport(from, pdpb.LevelStatic, a.view.Load().id.Format); err != nil {
-		return err
-	}
-	a.peers[from] = &peer{support: admission.Support{Max: pdpb.LevelStatic, Promised: pdpb.LevelStatic}}
 	return nil
 }
 
@@ -213,11 +198,8 @@ func (a *Agent) meetCaller(ctx context.Context, to raftid.StoreID, s *admissionp
 }
 
 func (a *Agent) claim(ctx context.Context, c *admissionpb.Claim) (pdpb.Refusal, error) {
-	switch {
-	case c.ClusterId != a.cfg.Identity.ClusterID:
+	if c.ClusterId != a.cfg.Identity.ClusterID {
 		return pdpb.RefusedNotFound, nil
-	case a.Table().Level < pdpb.LevelMembership:
-		return pdpb.RefusedLevel, nil // older releases cannot decode the command (V1)
 	}
 	return a.propose(ctx, &pdpb.Command{Kind: pdpb.ClaimMember, Member: raftid.StoreID(c.MemberId), Claim: c.Number})
 }

@@ -3,8 +3,12 @@ package peering
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -13,27 +17,36 @@ import (
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission"
+	"braid/mvcc/engine"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
+	"braid/pd/placement"
 	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region/regionpb"
 )
 
-// Positions is the state engine.
-type Positions interface {
-	Positions() (map[uint64][]byte, error)
+// InitialPD returns the placement group as the founders bootstrap it. It is zero on a node that joined later.
+func InitialPD(id *datadir.Identity) pdpb.Descriptor {
+	switch {
+	case len(id.Founders) == 0:
+		return pdpb.Descriptor{}
+	case id.Mode == pdpb.SingleGroup.String():
+		return placement.InitialRegions(id.Founders, nil, placement.SingleGroupFoundersMax)[0]
+	default:
+		return placement.InitialPD(id.Founders)
+	}
 }
 
-// CompleteIdentity adds the members to an identity that was last written by a release without membership (V1).
-// They come from the flags if those still describe the cluster, else from the local replica of pd, else from a peer.
-func (s *Startup) CompleteIdentity(ctx context.Context, id datadir.Identity, log *wal.Log, engine Positions) (datadir.Identity, error) {
+// completeIdentity adds the members to an identity that release 0.1 wrote, and changes no data. They come from the
+// flags if those still describe the cluster, else from the local replica of PD, else from a peer.
+func (s *Startup) completeIdentity(ctx context.Context, id datadir.Identity) (datadir.Identity, error) {
 	if len(admission.Members(&id)) > 0 {
 		return id, nil
 	}
 	var local localStores
-	if err := local.read(s.Mode, log, engine); err != nil {
+	if err := local.read(s.Mode, s.Flags.DataDir); err != nil {
 		return id, fmt.Errorf("failed to read the members from the placement group's state: %w", err)
 	}
 	self := pdpb.Store{ID: id.StoreID, Name: id.Name, PeerURLs: types.URLs(s.Flags.InitialAdvertisePeerURLs).StringSlice()}
@@ -48,10 +61,7 @@ func (s *Startup) CompleteIdentity(ctx context.Context, id datadir.Identity, log
 		}
 	}
 	id = admission.LearnStores(id, local.stores, admission.Mutants{})
-	if err := cmp.Or(admission.CheckSelf(&id), s.checkOwner(&id)); err != nil {
-		return id, err
-	}
-	return id, datadir.WriteIdentity(s.Flags.DataDir, id)
+	return id, cmp.Or(admission.CheckSelf(&id), s.checkOwner(&id))
 }
 
 func (s *Startup) foundersFromPeers(ctx context.Context, clusterID uint64) []pdpb.Store {
@@ -85,11 +95,19 @@ func clusterID(founders []pdpb.Store) uint64 {
 // uncommitted registration proves that its store has started.
 type localStores struct{ stores []pdpb.Store }
 
-func (l *localStores) read(mode pdpb.Mode, log *wal.Log, engine Positions) error {
+func (l *localStores) read(mode pdpb.Mode, dir string) (err error) {
+	if !datadir.HasWAL(dir) {
+		return nil // the first start ended early
+	}
+	log, err := wal.OpenReader(filepath.Join(dir, datadir.WALDir), wal.Options{})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, log.Close()) }()
 	if mode == pdpb.MultiGroup {
 		return l.readLog(log, raftid.PDGroup, pd.DecodeEntry)
 	}
-	if err := l.readPosition(engine); err != nil {
+	if err := l.readPosition(filepath.Join(dir, datadir.StateDir)); err != nil {
 		return err
 	}
 	return l.readLog(log, raftid.FirstRegion, func(data []byte) (*pd.Entry, error) {
@@ -113,8 +131,26 @@ func (l *localStores) readMachine(state []byte) error {
 	return err
 }
 
-func (l *localStores) readPosition(engine Positions) error {
-	positions, err := engine.Positions()
+// readPosition opens a fork, because opening an engine writes to it.
+func (l *localStores) readPosition(stateDir string) (err error) {
+	if _, err := os.Stat(stateDir); errors.Is(err, fs.ErrNotExist) || datadir.IsEmpty(stateDir) {
+		return nil // the peers will rebuild it
+	}
+	scratch, err := os.MkdirTemp("", "braid-founders-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
+	fork := filepath.Join(scratch, datadir.StateDir)
+	if err := engine.Fork(stateDir, fork); err != nil {
+		return err
+	}
+	state, err := engine.Open(engine.Options{Dir: fork, ReturnFailures: true, TolerateCorruption: true})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, state.Close()) }()
+	positions, err := state.Positions()
 	data := positions[uint64(raftid.FirstRegion)]
 	if err != nil || data == nil {
 		return err
@@ -126,7 +162,7 @@ func (l *localStores) readPosition(engine Positions) error {
 	return l.readMachine(pos.Meta)
 }
 
-func (l *localStores) readLog(log *wal.Log, id raftid.GroupID, decode func([]byte) (*pd.Entry, error)) error {
+func (l *localStores) readLog(log *wal.Reader, id raftid.GroupID, decode func([]byte) (*pd.Entry, error)) error {
 	if !slices.Contains(log.Groups(), id) {
 		return nil
 	}

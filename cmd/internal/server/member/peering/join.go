@@ -87,7 +87,7 @@ func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant) 
 	for r := range s.describePeers(ctx) {
 		if r.err != nil {
 			unreachable = fmt.Errorf("%s: %w", r.url, r.err)
-			if errors.Is(r.err, transport.ErrNoIntroductions) {
+			if errors.Is(r.err, transport.ErrOldRelease) {
 				unreachable = fmt.Errorf("%s is not a peer URL, or its member runs an older release", r.url)
 			}
 			continue

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+	"golang.org/x/time/rate"
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/task"
@@ -16,16 +17,13 @@ import (
 	"braid/raftstore/raftid"
 )
 
-// connectPatience is how long EnsureLevel waits for a member that may be just connecting.
-const connectPatience = time.Second
-
-// upgrade raises the cluster version as soon as all members allow it.
-func (a *Agent) upgrade(ctx context.Context) {
+// raiseLevel raises the cluster version as soon as the members allow it.
+func (a *Agent) raiseLevel(ctx context.Context) {
 	a.checkReplicas(a.Table())
 	var logged admission.LevelError
 	for a.Table().Level < pdpb.LevelMax {
 		attempt, cancel := context.WithTimeout(ctx, callTimeout)
-		err := a.advance(attempt, pdpb.LevelMax, false)
+		err := a.advance(attempt, pdpb.LevelMax)
 		cancel()
 		pause := idleInterval / 4
 		var held *admission.LevelError
@@ -45,37 +43,28 @@ func (a *Agent) upgrade(ctx context.Context) {
 	}
 }
 
-// EnsureLevel returns once the cluster has reached a level, raising it if necessary. If a member prevents that,
-// the error is an *admission.LevelError.
-//
-// removing, unless zero, is a member that the caller is about to remove. It need not agree if it is down. Nor
-// need those named by earlier calls, so that two dead members do not block each other's removal.
-func (a *Agent) EnsureLevel(ctx context.Context, level pdpb.Level, removing raftid.StoreID) error {
-	_, removal := a.Table().Member(removing)
-	if removal && a.Table().Level < level {
-		a.mu.Lock()
-		a.removing[removing] = true
-		a.mu.Unlock()
-	}
+// AwaitLevelMin returns once the cluster has the level at which a node may serve. That takes only a quorum of PD.
+func (a *Agent) AwaitLevelMin(ctx context.Context) error {
+	warn := rate.Sometimes{Interval: warnInterval}
 	for began := time.Now(); ; {
-		err := a.advance(ctx, level, removal)
-		var held *admission.LevelError
-		switch {
-		case err == nil:
-			return nil
-		case !errors.As(err, &held), held.Obstacle == admission.NoPromise:
-		case held.Obstacle != admission.Unreachable, time.Since(began) > connectPatience:
+		attempt, cancel := context.WithTimeout(ctx, callTimeout)
+		err := a.advance(attempt, pdpb.LevelMin)
+		cancel()
+		if err == nil || errors.Is(err, admission.ErrRemoved) {
 			return err
 		}
-		if ctxErr := task.Sleep(ctx, retryInterval); ctxErr != nil {
-			return fmt.Errorf("failed to raise the cluster version: %v: %w", err, ctxErr)
+		if time.Since(began) > idleInterval {
+			warn.Do(func() { a.log.Warn("failed to raise the cluster version; retrying", zap.Error(err)) })
+		}
+		if err := task.Sleep(ctx, retryInterval); err != nil {
+			return err
 		}
 	}
 }
 
 // advance takes the steps towards goal that are possible now (V2). It raises one level at a time, so a cluster of
 // mixed releases reaches the highest level that all of them support.
-func (a *Agent) advance(ctx context.Context, goal pdpb.Level, removal bool) error {
+func (a *Agent) advance(ctx context.Context, goal pdpb.Level) error {
 	var syncedFor pdpb.Level
 	for v := a.view.Load(); v.table.Level < goal; v = a.view.Load() {
 		if _, member := v.table.Member(a.self); !member {
@@ -86,7 +75,9 @@ func (a *Agent) advance(ctx context.Context, goal pdpb.Level, removal bool) erro
 		}
 		var err error
 		next := v.table.Level + 1
-		switch step, held := admission.NextStep(a.self, next, a.participants(v, removal), admission.Mutants{}); {
+		switch step, held := admission.NextStep(a.self, next, a.participants(v), admission.Mutants{}); {
+		case next <= pdpb.LevelMin: // every connected member has promised it, and refuses those that cannot
+			err = a.raise(ctx, v.table)
 		case step == admission.Wait:
 			return held
 		case syncedFor != next: // a stale directory would exempt members that have started
@@ -106,12 +97,12 @@ func (a *Agent) advance(ctx context.Context, goal pdpb.Level, removal bool) erro
 	return nil
 }
 
-func (a *Agent) participants(v *view, removal bool) []admission.Participant {
+func (a *Agent) participants(v *view) []admission.Participant {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	list := make([]admission.Participant, len(v.table.Members))
 	for i, m := range v.table.Members {
-		list[i] = admission.Participant{Member: m, Alive: a.net.Alive(m.ID), Removing: removal && a.removing[m.ID]}
+		list[i] = admission.Participant{Member: m, Alive: a.net.Alive(m.ID)}
 		if m.ID == a.self {
 			list[i].Support = admission.Support{Max: pdpb.LevelMax, Promised: v.id.Format, Hold: a.cfg.Hold}
 		} else if p := a.peers[m.ID]; p != nil {
@@ -127,7 +118,7 @@ func (a *Agent) raise(ctx context.Context, table *pdpb.Cluster) error {
 	cmd := &pdpb.Command{Kind: pdpb.RaiseLevel, Level: table.Level + 1, IfVersion: table.Version}
 	if cmd.Level == pdpb.LevelMembership {
 		d := a.placement.Directory()
-		cmd.PD, cmd.Replicas = a.cfg.InitialPD, admission.Replicas(d.Mode, len(d.Stores), len(d.Regions[0].Peers), a.cfg.Replicas)
+		cmd.PD, cmd.Replicas = table.PD, admission.Replicas(d.Mode, len(d.Stores), len(d.Regions[0].Peers), a.cfg.Replicas)
 	}
 	refusal, err := a.propose(ctx, cmd)
 	if refusal != 0 && refusal != pdpb.RefusedStale {
@@ -143,16 +134,16 @@ func (a *Agent) checkReplicas(table *pdpb.Cluster) {
 	}
 }
 
-// stepSeverity hides the versions that a new member only passes through. If it stays at one, upgrade logs that.
-func (a *Agent) stepSeverity(level pdpb.Level) zapcore.Level {
-	if a.cfg.Identity.Joining && level < pdpb.LevelMax {
+// stepSeverity hides the versions that a start only passes through.
+func stepSeverity(level pdpb.Level) zapcore.Level {
+	if level < pdpb.LevelMin {
 		return zap.DebugLevel
 	}
 	return zap.InfoLevel
 }
 
 func (a *Agent) logPromise(level pdpb.Level) {
-	a.log.Log(a.stepSeverity(level), "data directory now requires a release that supports the new cluster version", zap.Uint32("cluster-version", uint32(level)))
+	a.log.Info("data directory now requires a release that supports the new cluster version", zap.Uint32("cluster-version", uint32(level)))
 	if a.cfg.Hold {
 		a.log.Warn("ignoring --hold-cluster-version; another member has already committed to the new version")
 	}

@@ -33,7 +33,7 @@ func TestPromiseRefusesOlderRelease(t *testing.T) {
 }
 
 func TestRemovedMemberRaisesNothing(t *testing.T) {
-	if err := agentAtLevel2(t, 3, pdpb.LevelMembership).advance(t.Context(), pdpb.LevelMax, false); !errors.Is(err, admission.ErrRemoved) {
+	if err := agentAtLevel2(t, 3, pdpb.LevelMembership).advance(t.Context(), pdpb.LevelMax); !errors.Is(err, admission.ErrRemoved) {
 		t.Errorf("got %v", err)
 	}
 }

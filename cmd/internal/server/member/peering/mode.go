@@ -20,7 +20,7 @@ func (s *Startup) checkMode(ctx context.Context, id *datadir.Identity) error {
 		hint = neverMemberHint
 	case id.Mode == pdpb.SingleGroup.String():
 		// The member may have been down during the conversion.
-		if id.Format > pdpb.LevelStatic && s.peerConverted(ctx, id) {
+		if s.peerConverted(ctx, id) {
 			return nil
 		}
 		hint = `; "braid pd convert multi-group" converts a running cluster`

@@ -31,14 +31,18 @@ type Startup struct {
 	Restored *pdpb.Restored
 	// Cluster is set if the restore recorded the founders. It replaces the cluster flags, as in etcd.
 	Cluster *restore.Cluster
+	// Recovered is set if an offline recovery made the data directory.
+	Recovered bool
 	// Dial holds the settings for connecting to peers.
 	Dial transport.Config
+	// Introductions serves only introductions at the peer URLs, until stop is called.
+	Introductions func(respond transport.Responder) (stop func() error)
 	// Patience is how long a joining node retries: a peer may not have applied its addition yet.
 	Patience time.Duration
 }
 
 // Open returns the identity of the locked data directory, and counts the start. The cluster flags count only if
-// the directory has no identity yet (N4).
+// the directory has no identity yet (N4). The identity has promised LevelMin, so the caller may write all its formats.
 func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 	dir := s.Flags.DataDir
 	stored, err := datadir.ReadIdentity(dir)
@@ -51,7 +55,7 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 		return id, unused
 	case stored == nil:
 		id, err = s.create(ctx, datadir.Identity{})
-	case stored.Joining && unused == nil && (stored.Format == pdpb.LevelStatic || stored.Claim != 0):
+	case stored.Joining && unused == nil && (s.bootstrapping(stored) || stored.Claim != 0):
 		id, err = s.create(ctx, *stored) // the first start failed before there was a log to vote in
 	default:
 		id, err = *stored, s.check(ctx, stored)
@@ -62,12 +66,28 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 	if id.Claim == 0 {
 		id.Terms = s.terms(id.Mode)
 	}
+	id, err = s.completeIdentity(ctx, id)
+	if err != nil {
+		return id, err
+	}
+	if id.Format < pdpb.LevelMin {
+		if err := s.awaitUpgrade(ctx, &id); err != nil {
+			return id, err
+		}
+		id.Format = pdpb.LevelMin
+	}
 	if id.Converted() && s.Flags.SingleGroup {
 		s.Flags.Log().Warn("ignoring --single-group: the cluster was converted to multi-group mode; remove the flag")
 	}
 	id.CountStart(rand.Uint64())
 	id.History = id.History.Start(time.Now())
 	return id, datadir.WriteIdentity(dir, id)
+}
+
+// bootstrapping reports whether the flags made an identity, and its cluster may not exist yet. Release 0.2 marks a
+// recovered directory only by its format.
+func (s *Startup) bootstrapping(id *datadir.Identity) bool {
+	return id.Joining && id.Table == nil && !s.Recovered && id.Format != pdpb.LevelMembership
 }
 
 func (s *Startup) terms(mode string) string { return restore.Terms(mode, s.Restored) }
@@ -106,7 +126,7 @@ func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadi
 
 func (s *Startup) founder(c restore.Cluster, previous datadir.Identity) datadir.Identity {
 	return datadir.Identity{
-		Format: pdpb.LevelStatic, ClusterID: c.ID, StoreID: c.Self, Name: s.Flags.Name,
+		Format: pdpb.LevelMin, ClusterID: c.ID, StoreID: c.Self, Name: s.Flags.Name,
 		Mode: s.Mode.String(), Starts: previous.Starts, Joining: true, Founders: c.Founders,
 	}
 }
@@ -125,7 +145,7 @@ func (s *Startup) check(ctx context.Context, id *datadir.Identity) error {
 		hint = neverMemberHint
 	}
 	// Flags that change during a bootstrap are probably a correction, which must not be ignored silently.
-	bootstrapping := id.Joining && id.Format == pdpb.LevelStatic && f.NewCluster() && s.Cluster == nil
+	bootstrapping := s.bootstrapping(id) && f.NewCluster() && s.Cluster == nil
 	switch {
 	case bootstrapping && id.ClusterID != f.ClusterID():
 		return fmt.Errorf("%w%s", s.otherCluster(id), hint)

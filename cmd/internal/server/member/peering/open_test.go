@@ -39,7 +39,7 @@ func TestFlagsAfterFirstStart(t *testing.T) {
 			s := startup(t, dir, flags)
 			var err error
 			id, err = s.Open(t.Context())
-			if err != nil || id.Starts != uint64(i+1) || !id.Joining || id.Format != pdpb.LevelStatic ||
+			if err != nil || id.Starts != uint64(i+1) || !id.Joining || id.Format != pdpb.LevelMin ||
 				id.ClusterID != s.Flags.ClusterID() || uint64(id.StoreID) != s.Flags.MemberID() || id.Mode != s.Mode.String() {
 				t.Fatalf("start %d with %q: %+v, %v", i+1, flags, id, err)
 			}

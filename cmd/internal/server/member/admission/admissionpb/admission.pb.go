@@ -330,8 +330,12 @@ type Description struct {
 	Table []byte `protobuf:"bytes,5,opt,name=table,proto3" json:"table,omitempty"`
 	// The cluster was recovered from a converted one, so --single-group is ignored.
 	WasSingleGroup bool `protobuf:"varint,6,opt,name=was_single_group,json=wasSingleGroup,proto3" json:"was_single_group,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Release 0.8 sends neither of the following.
+	LevelPromised uint32 `protobuf:"varint,7,opt,name=level_promised,json=levelPromised,proto3" json:"level_promised,omitempty"`
+	// The sender's id, while it waits to promise the lowest level at which it serves.
+	Waiting       uint64 `protobuf:"fixed64,8,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Description) Reset() {
@@ -406,6 +410,20 @@ func (x *Description) GetWasSingleGroup() bool {
 	return false
 }
 
+func (x *Description) GetLevelPromised() uint32 {
+	if x != nil {
+		return x.LevelPromised
+	}
+	return 0
+}
+
+func (x *Description) GetWaiting() uint64 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
 // Claim asks the recipient to bind a member id to the sender's data directory.
 type Claim struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -472,8 +490,10 @@ type Request struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Status *Status                `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"`
 	// The store that the sender of a status expects at this address.
-	To            uint64 `protobuf:"fixed64,2,opt,name=to,proto3" json:"to,omitempty"`
-	Claim         *Claim `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
+	To    uint64 `protobuf:"fixed64,2,opt,name=to,proto3" json:"to,omitempty"`
+	Claim *Claim `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
+	// The sender's own description, if it is waiting.
+	Description   *Description `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -525,6 +545,13 @@ func (x *Request) GetTo() uint64 {
 func (x *Request) GetClaim() *Claim {
 	if x != nil {
 		return x.Claim
+	}
+	return nil
+}
+
+func (x *Request) GetDescription() *Description {
+	if x != nil {
+		return x.Description
 	}
 	return nil
 }
@@ -632,7 +659,7 @@ const file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawD
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
 	"\tpeer_urls\x18\x03 \x03(\tR\bpeerUrls\x12\x18\n" +
-	"\astarted\x18\x04 \x01(\bR\astarted\"\xcf\x01\n" +
+	"\astarted\x18\x04 \x01(\bR\astarted\"\x90\x02\n" +
 	"\vDescription\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
@@ -640,16 +667,19 @@ const file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawD
 	"\x04mode\x18\x03 \x01(\tR\x04mode\x127\n" +
 	"\bfounders\x18\x04 \x03(\v2\x1b.braid.admission.v1.FounderR\bfounders\x12\x14\n" +
 	"\x05table\x18\x05 \x01(\fR\x05table\x12(\n" +
-	"\x10was_single_group\x18\x06 \x01(\bR\x0ewasSingleGroup\"[\n" +
+	"\x10was_single_group\x18\x06 \x01(\bR\x0ewasSingleGroup\x12%\n" +
+	"\x0elevel_promised\x18\a \x01(\rR\rlevelPromised\x12\x18\n" +
+	"\awaiting\x18\b \x01(\x06R\awaiting\"[\n" +
 	"\x05Claim\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x06R\bmemberId\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x06R\x06number\"~\n" +
+	"\x06number\x18\x03 \x01(\x06R\x06number\"\xc1\x01\n" +
 	"\aRequest\x122\n" +
 	"\x06status\x18\x01 \x01(\v2\x1a.braid.admission.v1.StatusR\x06status\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x06R\x02to\x12/\n" +
-	"\x05claim\x18\x03 \x01(\v2\x19.braid.admission.v1.ClaimR\x05claim\"\xc0\x01\n" +
+	"\x05claim\x18\x03 \x01(\v2\x19.braid.admission.v1.ClaimR\x05claim\x12A\n" +
+	"\vdescription\x18\x04 \x01(\v2\x1f.braid.admission.v1.DescriptionR\vdescription\"\xc0\x01\n" +
 	"\bResponse\x122\n" +
 	"\x06status\x18\x01 \x01(\v2\x1a.braid.admission.v1.StatusR\x06status\x12\x18\n" +
 	"\arefusal\x18\x02 \x01(\tR\arefusal\x12A\n" +
@@ -684,13 +714,14 @@ var file_cmd_internal_server_member_admission_admissionpb_admission_proto_depIdx
 	2, // 2: braid.admission.v1.Description.founders:type_name -> braid.admission.v1.Founder
 	1, // 3: braid.admission.v1.Request.status:type_name -> braid.admission.v1.Status
 	4, // 4: braid.admission.v1.Request.claim:type_name -> braid.admission.v1.Claim
-	1, // 5: braid.admission.v1.Response.status:type_name -> braid.admission.v1.Status
-	3, // 6: braid.admission.v1.Response.description:type_name -> braid.admission.v1.Description
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	3, // 5: braid.admission.v1.Request.description:type_name -> braid.admission.v1.Description
+	1, // 6: braid.admission.v1.Response.status:type_name -> braid.admission.v1.Status
+	3, // 7: braid.admission.v1.Response.description:type_name -> braid.admission.v1.Description
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_server_member_admission_admissionpb_admission_proto_init() }
