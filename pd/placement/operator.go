@@ -30,6 +30,7 @@ const (
 	resultOverridden = "canceled by a manual request"
 	resultTimeout    = "timed out"
 	resultStalled    = "the learner made no progress"
+	resultRefused    = "the leader kept its voters"
 
 	// historyMax is how many finished operators are remembered.
 	historyMax = 64
@@ -49,9 +50,11 @@ type Operator struct {
 	region    *regionState
 	from, to  *storeState
 	beganTick int
-	loadParts int  // of a split; zero for one by size
-	byKeys    bool // instead of by size
-	responded bool // the store has split at all its keys
+	// copiedTick is when the target of a move was first ready to vote, or zero.
+	copiedTick int
+	loadParts  int  // of a split; zero for one by size
+	byKeys     bool // instead of by size
+	responded  bool // the store has split at all its keys
 	// fewestStores is the smallest number of usable stores for which a split by load was requested.
 	fewestStores int
 }
@@ -184,8 +187,20 @@ func moveResult(o *Operator, age int) string {
 		return "the target store is unavailable"
 	case age >= stallTicks && (!added || o.region.leader == nil):
 		return resultTimeout
+	case !votes && o.copiedTick != 0 && o.beganTick+age-o.copiedTick >= stallTicks:
+		return resultRefused // as while the replicas differ; repairs need the move's budget
 	}
 	return ""
+}
+
+// noteCopied records that a learner is ready to vote. The scheduler may be nil.
+func (s *scheduler) noteCopied(group raftid.GroupID, store raftid.StoreID) {
+	if s == nil {
+		return
+	}
+	if o := s.region(group).operator; o != nil && o.Kind == MoveReplica && o.To == store && o.copiedTick == 0 {
+		o.copiedTick = s.tick
+	}
 }
 
 // requestOperators repeats the requests of unfinished transfers and splits.

@@ -276,6 +276,7 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 			if store == o.move.To && slices.Contains(drop, o.move.From) {
 				victim = o.move.From
 			}
+			p.scheduler.noteCopied(g.ID, store)
 			p.change(g, pdpb.EnterJoint, store, victim)
 			return true
 		}

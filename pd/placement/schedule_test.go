@@ -131,6 +131,24 @@ func TestRepair(t *testing.T) {
 	}
 }
 
+func TestRefusedMovesDoNotBlockRepair(t *testing.T) {
+	w := newWorld(t, 6, 12, simRegion{bytes: 200 << 20})
+	for i := range w.dir.Regions {
+		d := &w.dir.Regions[i]
+		d.Peers, w.leaders[d.ID] = initialPeers(w.dir.Stores, 0, 3), 1
+	}
+	w.diverged = true
+	w.advance(time.Minute)
+	if w.copies == 0 {
+		t.Fatal("no move evens out the stores")
+	}
+	w.down[2] = true
+	w.advance(10 * time.Minute)
+	if membership.HasReplicas(&w.dir, 2) {
+		t.Errorf("the lost store keeps replicas:\n%v", &w.dir)
+	}
+}
+
 func TestLostStoreKeepsItsVoteWithoutAReplacement(t *testing.T) {
 	w := newWorld(t, 3, 1, simRegion{})
 	w.down[3] = true

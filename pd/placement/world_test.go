@@ -32,6 +32,8 @@ type world struct {
 	clients func(raftid.StoreID) (rate float64, known bool)
 	// learnerProgress, if set, is what leaders report on the learners of regions.
 	learnerProgress func(raftid.GroupID) pdpb.PeerReport
+	// diverged makes the leaders of regions refuse to give up a running voter.
+	diverged bool
 }
 
 type simRegion struct {
@@ -109,6 +111,9 @@ func (w *world) carryOut(r Round) {
 		w.dir.Regions = slices.Clone(w.dir.Regions) // the scheduler keeps the directory of its last tick
 	}
 	for _, s := range r.Steps {
+		if c := s.Change; w.diverged && s.Group != raftid.PDGroup && c.Kind == pdpb.EnterJoint && c.Remove != 0 && !w.down[c.Remove] {
+			continue
+		}
 		if w.executeOn(w.descriptor(s.Group), s); s.Change.Kind == pdpb.AddLearner && s.Group != raftid.PDGroup {
 			x := w.regions[s.Group]
 			x.copiedAt = w.now + time.Duration(float64(x.bytes)/w.copyRate*float64(time.Second))
