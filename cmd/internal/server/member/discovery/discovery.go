@@ -3,6 +3,7 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,17 +50,18 @@ func Resolve(ctx context.Context, cfg *config.Config) (*config.Config, error) {
 	return &resolved, nil
 }
 
-// checkTargets fails if a service lists a name that does not resolve. etcd's package leaves such a member out, and
-// founders with different lists form separate clusters.
-func checkTargets(service, domain string) error {
+// checkTargets fails if a service has more records than the members that were found. etcd's package leaves out a member
+// whose name does not resolve, and founders with different lists form separate clusters.
+func checkTargets(service, domain string, found int) error {
 	_, records, err := net.LookupSRV(service, "tcp", domain)
-	for i := 0; i < len(records) && err == nil; i++ {
+	if err == nil && len(records) == found {
+		return nil
+	}
+	for i := 0; i < len(records) && err == nil; i++ { // only to name the cause
 		_, err = net.LookupHost(records[i].Target)
 	}
-	if err != nil {
-		return fmt.Errorf("failed to resolve a founder in the SRV records of %s: %w; publish its address, or remove its record", domain, err)
-	}
-	return nil
+	err = cmp.Or(err, fmt.Errorf("%d of %d records gave a peer URL", found, len(records)))
+	return fmt.Errorf("failed to resolve a founder in the SRV records of %s: %w; publish its address, or remove its record", domain, err)
 }
 
 func fromDNS(c *config.Config) error {
@@ -76,7 +78,7 @@ func fromDNS(c *config.Config) error {
 		members, err := srv.GetCluster(s.scheme, s.service, local, d.Domain, c.InitialAdvertisePeerURLs)
 		failures = errors.Join(failures, err) // usually only one of the two services exists
 		if len(members) > 0 && c.NewCluster() {
-			err := checkTargets(s.service, d.Domain)
+			err := checkTargets(s.service, d.Domain, len(members))
 			if err != nil {
 				return err
 			}
