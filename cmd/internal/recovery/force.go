@@ -11,11 +11,16 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 )
 
-// ForceNewCluster recovers from dir alone, for --force-new-cluster. It does nothing at a first
-// start or on a sole member. The caller holds the directory's lock and has called Resume.
+// ForceNewCluster recovers from dir alone, for --force-new-cluster. It does nothing at a first start, on a sole
+// member, or if the flag is left from the previous start. The caller holds the directory's lock and has called Resume.
 func ForceNewCluster(ctx context.Context, dir string, log *zap.Logger) (err error) {
-	if id, err := datadir.ReadIdentity(dir); err != nil || id == nil {
+	id, err := datadir.ReadIdentity(dir)
+	if err != nil || id == nil {
 		return err
+	}
+	if id.Forced { // another recovery would drop the members that were added since, and their writes
+		log.Warn(`ignoring --force-new-cluster, which the previous start had too; remove it, and use "braid recover" to recover again`)
+		return nil
 	}
 	r, err := Prepare(ctx, Options{Dir: dir, Progress: Throttle(func(stage string, done, total int64) {
 		log.Info("recovery in progress", zap.String("stage", stage), zap.Int64("done", done), zap.Int64("total", total))
@@ -23,7 +28,7 @@ func ForceNewCluster(ctx context.Context, dir string, log *zap.Logger) (err erro
 	var incomplete *IncompleteError
 	switch {
 	case errors.Is(err, ErrSoleMember):
-		log.Warn("--force-new-cluster has no effect on a sole member; remove the flag before adding members")
+		log.Warn("--force-new-cluster has no effect on a sole member; remove the flag")
 		return nil
 	case errors.As(err, &incomplete), errors.Is(err, ErrNoMetadata):
 		return fmt.Errorf("--force-new-cluster: nothing was changed, use \"braid recover\": %w", err)
@@ -38,7 +43,7 @@ func ForceNewCluster(ctx context.Context, dir string, log *zap.Logger) (err erro
 	if err != nil {
 		return fmt.Errorf("--force-new-cluster: %w", err)
 	}
-	log.Warn("forced a new cluster; remove --force-new-cluster before adding members, and delete the old files after checking the data",
+	log.Warn("forced a new cluster; remove --force-new-cluster, and delete the old files after checking the data",
 		zap.String("old-files", backup))
 	return nil
 }

@@ -122,6 +122,12 @@ func TestForceNewCluster(t *testing.T) {
 			t.Errorf("after revoking the lease: %v", left.Kvs)
 		}
 
+		c.restart(n) // with the forgotten flag
+		root = n.clientOf("root")
+		if list := mustDo[*clientv3.MemberListResponse](t)(root.MemberList(ctx)); len(list.Members) != 2 {
+			t.Errorf("members after a restart with the same flags: %v", list.Members)
+		}
+
 		// A member that joined the recovered cluster can be the survivor of the next loss.
 		want, _ = listKeys(t, joined)
 		c.stop(n, old)

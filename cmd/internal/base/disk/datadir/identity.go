@@ -57,6 +57,8 @@ type Identity struct {
 	RemovedNames map[raftid.StoreID]string `json:"removedNames,omitempty"`
 	// Outdated is set once the cluster is known to have seen a newer directory of this member.
 	Outdated bool `json:"outdated,omitempty"`
+	// Forced is set if the latest start had --force-new-cluster.
+	Forced bool `json:"forced,omitempty"`
 	// WasSingleGroup is set in a cluster recovered from a converted one, whose flags may still say --single-group.
 	WasSingleGroup bool `json:"wasSingleGroup,omitempty"`
 }

@@ -79,6 +79,7 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 	if id.Converted() && s.Flags.SingleGroup {
 		s.Flags.Log().Warn("ignoring --single-group: the cluster was converted to multi-group mode; remove the flag")
 	}
+	id.Forced = s.Flags.ForceNewCluster
 	id.CountStart(rand.Uint64())
 	id.History = id.History.Start(time.Now())
 	return id, datadir.WriteIdentity(dir, id)
