@@ -111,14 +111,14 @@ func (im *Import) run(ctx context.Context) error {
 		return err
 	}
 	sometimes := rate.Sometimes{Interval: 2 * time.Second}
-	// Clients may have seen more than the snapshot that etcdutl has restored.
-	o := Options{KeepRevision: !log.FreshlyRestored(), Cluster: cluster, Logger: im.Logger, Progress: func(done, total int64) {
+	// Clients may have seen more than the snapshot that etcdutl has restored, or than one member of several has.
+	o := Options{KeepRevision: !log.FreshlyRestored() && !forced, Cluster: cluster, Logger: im.Logger, Progress: func(done, total int64) {
 		sometimes.Do(func() {
 			im.Logger.Info("import in progress", zap.Int64("done-bytes", done), zap.Int64("total-bytes", total))
 		})
 	}}
 	res, err := install(im.Dir.Data, o, func(staging string, res *Result) (err error) {
-		res.Term, res.LeasesRetired = log.Term(), forced
+		res.Term = log.Term()
 		if res.EtcdFingerprint, err = im.Dir.Fingerprint(); err != nil {
 			return err
 		}

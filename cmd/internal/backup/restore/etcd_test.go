@@ -66,7 +66,7 @@ func checkFixture(t *testing.T, dir string, want *pb.RangeResponse, bump int64) 
 	r, err := Read(dir)
 	check(t, err)
 	floor := mvcc.Revision(5)
-	if r.RaiseAbove > 0 {
+	if r.RaiseAbove > 0 || bump > 0 {
 		floor = r.Revision
 	}
 	if int64(r.Revision) != want.Header.Revision+bump || r.Floor != floor {
@@ -161,15 +161,18 @@ func TestEtcdReleases(t *testing.T) {
 				t.Errorf("the cluster would not raise its revision: %+v", a.Origin)
 			}
 			if version != "3.4" {
-				checkImport(t, importOf(dir, "bumped"), want, 50)
+				if r := checkImport(t, importOf(dir, "bumped"), want, 50); r.RaiseAbove != 0 {
+					t.Errorf("after etcdutl's --bump-revision, the cluster would raise its revision again: %+v", r.Origin)
+				}
 			}
 		})
 		run("clustered", func(t *testing.T, dir string, want *pb.RangeResponse) {
 			im := importOf(dir, "clustered")
 			checkRefusal(t, im, migrationSteps)
 			im.ForceNewCluster = true
-			if c := checkImport(t, im, want, 0).Cluster; len(c.Founders) != 1 || c.Founders[0].ID != c.Self {
-				t.Errorf("forced cluster %+v", c)
+			r := checkImport(t, im, want, 0)
+			if c := r.Cluster; len(c.Founders) != 1 || c.Founders[0].ID != c.Self || r.RaiseAbove != r.Revision {
+				t.Errorf("forced cluster %+v with %+v, want one member that raises the revision", c, r.Origin)
 			}
 		})
 	}

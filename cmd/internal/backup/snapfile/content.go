@@ -25,6 +25,8 @@ var SettingBuckets = []string{"alarm", "auth", "authRoles", "authUsers"}
 type Content struct {
 	// Revision is the newest revision, and Floor the compaction revision or -1.
 	Revision, Floor mvcc.Revision
+	// Bumped says that etcdutl's --bump-revision has set both, and that no etcd has run on the database since.
+	Bumped bool
 
 	tx   *bbolt.Tx
 	keys *bbolt.Bucket
@@ -38,10 +40,11 @@ func Read(db *bbolt.DB, read func(*Content) error) error {
 
 // ReadTx is Read in a transaction of the caller, without protection against damaged pages.
 func ReadTx(tx *bbolt.Tx, read func(*Content) error) error {
-	c := &Content{Revision: 1, Floor: -1, tx: tx, keys: tx.Bucket([]byte("key"))}
+	c := &Content{Revision: 1, tx: tx, keys: tx.Bucket([]byte("key"))}
 	if c.keys == nil {
 		return errors.New("the file has no keys of an etcd 3")
 	}
+	var marker mvcc.Revision // of a last record without a key
 	if k, value := c.keys.Cursor().Last(); k != nil {
 		v, err := version(k, value)
 		if err != nil {
@@ -51,16 +54,25 @@ func ReadTx(tx *bbolt.Tx, read func(*Content) error) error {
 			return fmt.Errorf("the file is damaged: %x is no revision", k)
 		}
 		c.Revision = max(c.Revision, v.Mod)
-	}
-	if meta := tx.Bucket([]byte("meta")); meta != nil {
-		for _, name := range []string{"scheduledCompactRev", "finishedCompactRev"} {
-			if v := meta.Get([]byte(name)); len(v) >= 8 {
-				c.Floor = max(c.Floor, mvcc.Revision(binary.BigEndian.Uint64(v)))
-			}
+		if len(v.Key) == 0 {
+			marker = v.Mod
 		}
 	}
+	scheduled, finished := metaRevision(tx, "scheduledCompactRev"), metaRevision(tx, "finishedCompactRev")
+	c.Floor = max(scheduled, finished)
 	c.Revision = max(c.Revision, c.Floor)
+	c.Bumped = marker > 0 && marker == scheduled && finished < scheduled // etcd finishes that compaction when it starts
 	return read(c)
+}
+
+// metaRevision returns a revision of the meta bucket, or -1.
+func metaRevision(tx *bbolt.Tx, name string) mvcc.Revision {
+	if meta := tx.Bucket([]byte("meta")); meta != nil {
+		if v := meta.Get([]byte(name)); len(v) >= 8 {
+			return max(-1, mvcc.Revision(binary.BigEndian.Uint64(v)))
+		}
+	}
+	return -1
 }
 
 // Versions yields the versions from a revision on, in order. The caller may keep them.

@@ -43,7 +43,7 @@ func TestEtcdutlRestore(t *testing.T) {
 		name, bin string
 		members   int
 		bump      int64
-	}{{"etcd", etcd, 1, 0}, {"etcd bumped", etcd, 1, 50}, {"braid bumped", source.Bin, 3, 50}} {
+	}{{"etcd", etcd, 1, 0}, {"etcd bumped", etcd, 1, 50}, {"braid", source.Bin, 1, 0}, {"braid bumped", source.Bin, 3, 50}} {
 		t.Run(tt.name, func(t *testing.T) {
 			cluster := tc.New(t, bounds, tt.bin, tt.members)
 			for _, n := range cluster.Nodes {
@@ -60,7 +60,7 @@ func TestEtcdutlRestore(t *testing.T) {
 				tc.Must(t, err)
 				members, err := c.MemberList(t.Context())
 				tc.Must(t, err)
-				raised := tt.bin != etcd // at its first start
+				raised := tt.bin != etcd && tt.bump == 0 // at its first start
 				if got.Header.Revision < 102+tt.bump || (got.Header.Revision > 102+tt.bump) != raised || len(got.Kvs) != 1 || len(members.Members) != tt.members {
 					t.Errorf("%s has %v at revision %d, and members %v", n.Name, got.Kvs, got.Header.Revision, members.Members)
 				}
