@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -345,5 +346,9 @@ func TestUnsentHugeResponseIsChargedItsOverhead(t *testing.T) {
 		t.Errorf("the response is charged %.3f times its values", ratio)
 	}
 	cancel()
-	f.awaitFree()
+	// The header precedes the data, so the cancellation may overtake it. gRPC then leaves the buffers to the collector.
+	f.until("memory to be collected", func() bool {
+		runtime.GC()
+		return f.server.ResponseMemory().Used == 0
+	})
 }
