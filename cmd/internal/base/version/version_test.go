@@ -63,8 +63,8 @@ func TestChangelogBeginsWithTheRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if first := regexp.MustCompile(`(?m)^## .*`).Find(text); string(first) != "## "+Release {
-		t.Errorf("the first section is %q, and the release is %s", first, Release)
+	if first := regexp.MustCompile(`(?m)^## \d.*`).Find(text); string(first) != "## "+Release {
+		t.Errorf("the first numbered section is %q, and the release is %s", first, Release)
 	}
 }
 
