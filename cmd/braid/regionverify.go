@@ -30,7 +30,7 @@ Exit status: 0 all replicas match, 1 some could not be compared, 2 usage error, 
 			}
 			report := verifyclient.NewReport(prefix)
 			err = verifyRegions(cmd, f, report, keep)
-			if err != nil && len(report.Regions) == 0 {
+			if err != nil && len(report.Regions) == 0 && !errors.Is(err, errVerifyInterrupted) {
 				return err
 			}
 			if f.output == "json" {
@@ -53,6 +53,8 @@ Exit status: 0 all replicas match, 1 some could not be compared, 2 usage error, 
 	return cmd
 }
 
+var errVerifyInterrupted = errors.New("interrupted")
+
 // verifyRegions tries the endpoints again for as long as the report grows, because a repair may restart the node.
 func verifyRegions(cmd *cobra.Command, f *clientFlags, report *verifyclient.Report, keep string) error {
 	progress, finish := showProgress(cmd.ErrOrStderr(), "comparing")
@@ -67,7 +69,7 @@ func verifyRegions(cmd *cobra.Command, f *clientFlags, report *verifyclient.Repo
 			return err
 		})
 		if interrupted {
-			return errors.New("interrupted")
+			return errVerifyInterrupted
 		}
 		if err == nil || len(report.Regions) == before {
 			return err

@@ -50,7 +50,7 @@ func deletedData(m *doctorpb.Member) *Finding {
 		Code: "data-deleted", Severity: Critical, Area: Disk, Summary: "the data of " + name(m) + " was deleted while it ran",
 		Evidence: []string{Printable(m.Report.Disk.Gone), "it acknowledges no write and gives no vote"},
 		Next: []Step{
-			{"If no majority is intact, save a snapshot from " + name(m) + " before it stops.", "etcdctl snapshot save snapshot.db"},
+			{"If no majority is intact, save a snapshot from " + name(m) + " before it stops.", "etcdctl --endpoints " + shellWord(clientURL(m)) + " snapshot save snapshot.db"},
 			{"Stop what deleted the files. Then remove " + name(m) + ", and add it again.", "etcdctl member list"},
 		},
 	}

@@ -57,13 +57,17 @@ func keyArgument(key []byte) string {
 	return shellWord(config.FormatSplitKeys([][]byte{key}))
 }
 
+// clientURL returns a placeholder if the member has published none.
+func clientURL(m *doctorpb.Member) string {
+	if len(m.ClientUrls) == 0 {
+		return "CLIENT_URL"
+	}
+	return m.ClientUrls[0]
+}
+
 // metrics returns a command that shows a member's metrics that match a pattern.
 func metrics(m *doctorpb.Member, pattern string) string {
-	url := "CLIENT_URL"
-	if len(m.ClientUrls) > 0 {
-		url = m.ClientUrls[0]
-	}
-	return fmt.Sprintf("curl -s %s | grep -E %s", shellWord(url+"/metrics"), shellWord(pattern))
+	return fmt.Sprintf("curl -s %s | grep -E %s", shellWord(clientURL(m)+"/metrics"), shellWord(pattern))
 }
 
 // Count writes a number with a noun that has a regular plural.
