@@ -136,6 +136,7 @@ var accessRows = []accessRow{
 	{"/braid.limit.v1.Limits/Measure", `{}`, rootUser, false},
 	{"/braid.recovery.v1.Recovery/Step", `{"lost":[99]}`, rootUser, false},
 	{"/braid.backup.v1.Backup/Export", `{}`, rootUser, false},
+	{"/braid.integrity.v1.Integrity/Verify", `{"keep":"none"}`, rootUser, false},
 	{"/braid.standby.v1.Standby/Status", `{}`, rootUser, true},
 	{"/braid.standby.v1.Standby/CutOver", `{}`, rootUser, false},
 	{"/braid.standby.v1.Standby/Abort", `{}`, rootUser, false},

@@ -59,7 +59,8 @@ func (n *Node) startGateway() error {
 		ServerOptions: append(keepaliveOptions(cfg), traced...), Pprof: cfg.EnablePprof, Cmdline: config.RedactArgs(os.Args), HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
 		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
-		SnapshotDir: n.scratchDir, SnapshotSpace: n.space.SnapshotBytesMax, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err, DataLost: n.disk.Lost(), AwaitCollected: n.store.GC.AwaitCurrent,
+		SnapshotDir: func() string { return scratchDir(n.dataDir, n.cfg) }, SnapshotSpace: n.space.SnapshotBytesMax,
+		ExportLocal: n.exportLocal, DiskHealth: n.disk.Err, DataLost: n.disk.Lost(), AwaitCollected: n.store.GC.AwaitCurrent,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey, n.usage, n.limits), ConfirmedPages: []string{usage.PagePath},
 		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe, ObserveKey: n.usage.Observe,
 		KeyedMetrics: gateway.KeyedMetrics{

@@ -75,11 +75,11 @@ func (n *Node) openFolder(name string) (*dirhandle.Dir, error) {
 func snapshotDir(cfg *config.Config) string { return filepath.Join(cfg.DataDir, "snapshots") }
 
 // scratchDir is snapshotDir wherever the data directory is now. A deleted one takes no files, so its path is used again.
-func (n *Node) scratchDir() string {
-	dir := n.dataDir.Locate(snapshotDir(n.cfg))
+func scratchDir(dataDir *dirhandle.Dir, cfg *config.Config) string {
+	dir := dataDir.Locate(snapshotDir(cfg))
 	err := os.Mkdir(dir, 0o700)
 	if errors.Is(err, fs.ErrNotExist) {
-		return snapshotDir(n.cfg)
+		return snapshotDir(cfg)
 	}
 	return dir // making the snapshot reports any other error
 }
