@@ -171,7 +171,6 @@ func TestConvertWithMemberDown(t *testing.T) {
 	c := newCluster(t, 3, singleGroupMode)
 	c.start(c.nodes...)
 	n, other, absent := c.nodes[0], c.nodes[1], c.nodes[2]
-	c.noError(absent.n.ensureLevel(within(t), 0))
 	n.put("a", "before")
 	c.stop(absent)
 	absent.cfg.SingleGroup = false
@@ -243,7 +242,6 @@ func TestRecoverConverted(t *testing.T) {
 	c := newCluster(t, 3, singleGroupMode)
 	c.start(c.nodes...)
 	n, absent := c.nodes[0], c.nodes[2]
-	c.noError(absent.n.ensureLevel(within(t), 0))
 	n.put("a", "before")
 	c.stop(n)
 	state, old := filepath.Join(n.cfg.DataDir, datadir.StateDir), filepath.Join(t.TempDir(), "state")

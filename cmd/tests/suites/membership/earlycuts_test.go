@@ -11,13 +11,13 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
-// Release 0.6 puts no transaction into an early cut. Its members must apply those of a newer leader, and inherit the last
-// one when that leader crashes.
+// Members of the previous release must apply the transactions in a newer leader's early cuts, and inherit the last one
+// when that leader crashes.
 func TestOlderMembersInheritEarlyTransactions(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, multiGroup, "--region-leaders=together")
 	c.AddFounders(3)
-	newer, released := c.Nodes[0], tc.Value(tc.Value(etcdbin.Releases())(t)[withoutFilters].Binary())(t)
+	newer, released := c.Nodes[0], release(t, etcdbin.Previous)
 	for _, n := range c.Nodes[1:] {
 		c.use(n, released)
 	}

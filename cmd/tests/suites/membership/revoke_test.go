@@ -10,13 +10,12 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
-// Release 0.6 knows no direct revocation. Each member revokes leases with a key in each region, whose leaders are spread
-// over both releases.
+// Each member revokes leases with a key in each region, whose leaders are spread over both releases.
 func TestRevocationsBetweenReleases(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, multiGroup, "--region-leaders=apart")
 	c.AddFounders(3)
-	released := tc.Value(tc.Value(etcdbin.Releases())(t)[withoutFilters].Binary())(t)
+	released := release(t, etcdbin.Previous)
 	c.use(c.Nodes[0], released)
 	c.start(c.Nodes...)
 

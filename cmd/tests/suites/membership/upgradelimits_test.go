@@ -18,7 +18,8 @@ const firstWithLimits = 3
 // TestLimitsAcrossReleases checks that each build enforces the limits that the other has stored, whichever leads.
 func TestLimitsAcrossReleases(t *testing.T) {
 	t.Parallel()
-	for _, release := range tc.Value(etcdbin.Releases())(t)[firstWithLimits:] {
+	releases := tc.Value(etcdbin.Releases())(t)[firstWithLimits:]
+	for i, release := range releases {
 		t.Run(release.Commit[:7], func(t *testing.T) {
 			t.Parallel()
 			released, current := tc.Value(release.Binary())(t), tc.Braid(t)
@@ -27,6 +28,15 @@ func TestLimitsAcrossReleases(t *testing.T) {
 			c.bootstrap(3)
 			c.exceedNewLimit(released, "a/")
 
+			if i < len(releases)-1 { // only the previous release can run beside this build
+				tc.Must(t, c.Kill())
+				for _, n := range c.Nodes {
+					c.use(n, current)
+				}
+				c.start(c.Nodes...)
+				c.checkLimits("a/")
+				return
+			}
 			c.crashInto(current)
 			for _, leader := range c.Nodes[:2] {
 				c.Admin("pd", "transfer", leader.Name)

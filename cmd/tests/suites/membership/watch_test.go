@@ -12,16 +12,13 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
-// withoutFilters is the position of 0.6 in etcdbin.Releases: the last release that neither filters nor compresses feeds.
-const withoutFilters = 5
-
 // TestFeedsBetweenReleases watches narrow spans on every member of a mixed cluster in which each lacks some regions.
 // Each member is killed in turn, so that the others change their sources.
 func TestFeedsBetweenReleases(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, multiGroup, "--region-replicas=3")
 	c.AddFounders(5)
-	released := tc.Value(tc.Value(etcdbin.Releases())(t)[withoutFilters].Binary())(t)
+	released := release(t, etcdbin.Previous)
 	c.use(c.Nodes[0], released)
 	c.use(c.Nodes[2], released)
 	c.start(c.Nodes...)
