@@ -273,7 +273,6 @@ release:
   # With empty caches, most of this step's time goes into building every release.
   - name: membership
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/membership
-    skips: needs -version2-bin
     limit: 25m
   - name: recovery
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./suites/recovery
@@ -461,7 +460,6 @@ long:
   # crash should cause.
   - name: membership
     run: make membership ARGS='-max-pause 0 -timeout 60m'
-    skips: needs -version2-bin
     remarks: '[^:]+ longest write pause +([2-9]\d{3}|\d{5,}) ms'
     limit: 70m
   - name: recovery

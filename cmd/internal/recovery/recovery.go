@@ -317,7 +317,7 @@ func (r *Recovery) build(ctx context.Context, dir string, generation uint64) err
 		formerURLs = append(formerURLs, m.PeerURLs...)
 	}
 	return datadir.WriteIdentity(dir, datadir.Identity{
-		Format: pdpb.LevelImport, ClusterID: old.ClusterID, StoreID: old.StoreID, Name: old.Name, Mode: r.mode.String(),
+		Format: pdpb.LevelMin, ClusterID: old.ClusterID, StoreID: old.StoreID, Name: old.Name, Mode: r.mode.String(),
 		Starts: old.Starts, Joining: true, Founders: []pdpb.Store{r.Plan.Member}, Lineage: old.Descendant(formerURLs),
 		WasSingleGroup: old.WasSingleGroup || old.Mode != r.mode.String(),
 	})

@@ -81,7 +81,7 @@ func (c *cluster) inject(fault func(context.Context) error) (stop func()) {
 }
 
 func TestDoctorHealthy(t *testing.T) {
-	for _, flag := range []string{"--region-split-keys=k3,k6", "--single-group", "--hold-cluster-version"} {
+	for _, flag := range []string{"--region-split-keys=k3,k6", "--single-group"} {
 		t.Run(flag, func(t *testing.T) {
 			c := newCluster(t, 3, flag).onVolumes().start()
 			c.expect("")

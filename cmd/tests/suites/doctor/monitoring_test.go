@@ -23,7 +23,7 @@ func (p *prometheus) expectQuiet() {
 }
 
 func TestMonitoringHealthy(t *testing.T) {
-	for _, flag := range []string{"--region-split-keys=k3,k6", "--single-group", "--hold-cluster-version"} {
+	for _, flag := range []string{"--region-split-keys=k3,k6", "--single-group"} {
 		t.Run(flag, func(t *testing.T) {
 			c := newCluster(t, 3, flag).onVolumes().start()
 			p := c.monitor()

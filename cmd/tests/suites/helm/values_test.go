@@ -73,7 +73,6 @@ func TestUnusedValuesAreReported(t *testing.T) {
 		"monitoring.dashboard.labels.a=b":                 "monitoring.dashboard",
 		`podLabels.app\.kubernetes\.io/name=x`:            "podLabels",
 		"extraArgs={--auto-compaction-retention=5m}":      "extraArgs overrides",
-		"extraArgs={--hold-cluster-version}":              "extraArgs holds",
 		"backup.retention=30d":                            "backup",
 		"upgrade.allowUnready=true":                       "upgrade.allowUnready",
 	} {

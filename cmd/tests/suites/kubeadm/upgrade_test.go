@@ -13,26 +13,25 @@ import (
 )
 
 const (
-	// release04 is the index in etcdbin.Releases of the only release whose image has a two-part tag.
-	release04 = 3
-	etcdImage = "localhost/braid/etcd:"
+	// previousImage has a tag below that of any build, because kubeadm ignores one that is not higher.
+	previousImage = "localhost/braid/etcd:0.0.1"
 
 	// upgradeFlags leave out what the nodes cannot offer: their pause image never exits, their CoreDNS has no version
 	// that kubeadm knows, and the host is not theirs.
 	upgradeFlags = " --skip-phases=addon/coredns --ignore-preflight-errors=CreateJob,CoreDNSUnsupportedPlugins,CoreDNSMigration,SystemVerification"
 )
 
-// TestUpgrade follows the manual from the image of release 0.4 to this build's.
+// TestUpgrade follows the manual from the image of the previous release to this build's.
 func TestUpgrade(t *testing.T) {
 	const page = "kubernetes.md"
 	c := boot(t, "upgrade")
 	m1 := c.Nodes[0]
 	c.step("load", func() {
-		released := tc.Value(tc.Value(etcdbin.Releases())(c.t)[release04].Binary())(c.t)
-		tc.Must(c.t, c.LoadEtcd(c.t.Context(), released, etcdImage+"0.4"))
+		released := tc.Value(tc.Value(etcdbin.FindRelease(etcdbin.Previous))(c.t).Binary())(c.t)
+		tc.Must(c.t, c.LoadEtcd(c.t.Context(), released, previousImage))
 		tc.Must(c.t, c.Load(c.t.Context(), c.artifact("braid-*-linux-"+runtime.GOARCH+".etcd-image.tar")))
 	})
-	c.found(etcdImage + "0.4")
+	c.found(previousImage)
 
 	version := c.run(m1, "braid --version | sed -n 's/^braid Version: //p'")
 	setTag := func(tag string) {
@@ -42,19 +41,7 @@ func TestUpgrade(t *testing.T) {
 	apply, _, _ := strings.Cut(strings.Replace(commands[0], "KUBERNETES_VERSION", "v"+kubenodes.KubernetesVersion+" --yes", 1), "#")
 	node, _, _ := strings.Cut(commands[1], "#")
 
-	c.step("refused", func() {
-		c.refusesUpgrade(apply, `failed to parse tag "0.4"`)
-		setTag(version)
-		c.refusesUpgrade(apply, `failed comparing the current etcd version "0.4"`)
-	})
-
-	for _, m := range c.Nodes {
-		c.step("retag-"+m.Name, func() {
-			tc.Must(c.t, m.WriteFile(c.t.Context(), "/root/retag.sh", c.block(page, "images tag")))
-			c.run(m, "timeout 10m bash -e retag.sh")
-			c.run(m, "etcdctl endpoint health --cluster") // the manual's wait must be enough to go on
-		})
-	}
+	c.step("tag", func() { setTag(version) })
 
 	for _, m := range c.Nodes {
 		c.step("upgrade-"+m.Name, func() {
@@ -73,13 +60,6 @@ func TestUpgrade(t *testing.T) {
 		c.awaitPods("first", 3)
 		c.rollOut("upgraded", 2)
 	})
-}
-
-func (c *cluster) refusesUpgrade(command, want string) {
-	c.t.Helper()
-	if out, err := c.tryUpgrade(c.Nodes[0], command); err == nil || !strings.Contains(out, want) {
-		c.t.Fatalf("want a failure with %s, got %v:\n%s", want, err, out)
-	}
 }
 
 // tryUpgrade runs a command of kubeadm upgrade. As the manual says, it repeats one whose copy met a deleted file.

@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -131,21 +129,11 @@ func (l *localStores) readMachine(state []byte) error {
 	return err
 }
 
-// readPosition opens a fork, because opening an engine writes to it.
 func (l *localStores) readPosition(stateDir string) (err error) {
-	if _, err := os.Stat(stateDir); errors.Is(err, fs.ErrNotExist) || datadir.IsEmpty(stateDir) {
+	state, err := engine.Inspect(nil, stateDir)
+	if errors.Is(err, engine.ErrNoStore) {
 		return nil // the peers will rebuild it
 	}
-	scratch, err := os.MkdirTemp("", "braid-founders-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
-	fork := filepath.Join(scratch, datadir.StateDir)
-	if err := engine.Fork(stateDir, fork); err != nil {
-		return err
-	}
-	state, err := engine.Open(engine.Options{Dir: fork, ReturnFailures: true, TolerateCorruption: true})
 	if err != nil {
 		return err
 	}
