@@ -60,19 +60,19 @@ func TestIdleStoresSendLittleButProbes(t *testing.T) {
 	}
 }
 
-// Releases before 0.5 never set probeNoResponse, and suspect a link without responses.
+// A response is a claim and a probe.
 func TestProbeIsAnsweredUnlessItDeclines(t *testing.T) {
 	tr, err := New(Config{Self: 1, Peers: map[raftid.StoreID][]string{2: {"http://127.0.0.1:1"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer tr.Close()
-	for flags, want := range map[byte]int{0: 1, probeTwoWay: 1, probeTwoWay | probeAcknowledges: 1, probeTwoWay | probeNoResponse: 0} {
+	for flags, want := range map[byte]int{0: 2, probeTwoWay: 2, probeTwoWay | probeAcknowledges: 2, probeTwoWay | probeNoResponse: 0} {
 		q := newSendQueue(linkQueueBytes)
 		q.setUp(true)
 		tr.peer(2).takeProbe(q, &padder{peer: tr.peer(2)}, flags, nil)
 		if got := len(q.takeFrames(batchBytes)); got != want {
-			t.Errorf("flags %b: %d responses, want %d", flags, got, want)
+			t.Errorf("flags %b: %d frames, want %d", flags, got, want)
 		}
 	}
 }

@@ -108,7 +108,6 @@ func TestTokenOutlivesIssuer(t *testing.T) {
 	c := newCluster(t, 3)
 	c.start(c.nodes...)
 	ctx, issuer := within(t), c.nodes[0]
-	c.eventually("the cluster version is raised", func() bool { return issuer.n.ensureLevel(ctx, 0) == nil })
 	c.enableAuth(ctx)
 	var token string
 	// An announcement can time out on a stalled machine. Owner looks only at the node's own tokens.

@@ -3,7 +3,6 @@ package node
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -60,7 +59,6 @@ func (n *testNode) storedIdentity() *datadir.Identity {
 // orderCommand changes the member table without etcd's health checks.
 func (n *testNode) orderCommand(cmd pdpb.Command) {
 	n.t.Helper()
-	n.noError(n.n.ensureLevel(within(n.t), 0))
 	res, err := n.n.oracle.Propose(within(n.t), order.Event{Kind: order.EventCluster, Command: &cmd})
 	n.noError(errors.Join(err, res.Err(), n.n.peering.Learn(res.Cluster)))
 }

@@ -19,7 +19,7 @@ func (n *testNode) writeFirstIdentity() []byte {
 	id := n.storedIdentity()
 	data := fmt.Appendf(nil, `{"format": 1, "clusterID": %d, "storeID": %d, "name": %q, "mode": %q, "starts": %d}`,
 		id.ClusterID, uint64(id.StoreID), id.Name, id.Mode, id.Starts)
-	n.c.noError(os.WriteFile(filepath.Join(n.cfg.DataDir, datadir.IdentityFile), data, 0o600))
+	n.noError(os.WriteFile(filepath.Join(n.cfg.DataDir, datadir.IdentityFile), data, 0o600))
 	return data
 }
 

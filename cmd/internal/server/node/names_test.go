@@ -210,8 +210,8 @@ func TestOnlyRepeatedRefusalsEndAStart(t *testing.T) {
 		}
 		var r refusals
 		for _, giveUp := range []bool{false, true} {
-			r.note(1, "not a member")
-			r.note(2, "not a member")
+			r.note(1, errors.New("not a member"))
+			r.note(2, errors.New("not a member"))
 			time.Sleep(time.Minute)
 			if err := r.hopeless(table, time.Second); (err != nil) != giveUp {
 				t.Errorf("got %v, want an error: %t", err, giveUp)
