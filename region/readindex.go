@@ -16,15 +16,15 @@ import (
 // come meanwhile share the next. It belongs to the group's owner.
 type readIndexer struct {
 	seq uint64
-	ctx []byte // of the request on its way
-	// term is that in which this replica led when it sent the request; 0 when it did not lead. Raft
-	// forgets a leader's own request when its term ends, so an answer confirms that term.
+	ctx []byte // of the request in flight
+	// term is the one in which this replica led when it sent the request, or 0. Raft forgets a leader's own request
+	// when its term ends, so a response confirms that term.
 	term    uint64
-	waiting []readIndexWaiter // for the request on its way
+	waiting []readIndexWaiter // for the request in flight
 	age     int               // ticks since it was sent
 }
 
-// readIndexWaiter is told the answer by the group's owner, and must not wait.
+// readIndexWaiter is called by the group's owner, and must not block.
 type readIndexWaiter func(readIndexResult)
 
 type readIndexResult struct {
@@ -32,8 +32,7 @@ type readIndexResult struct {
 	err         error
 }
 
-// readIndexRetryTicks is when an unanswered ReadIndex is asked again: raft drops one that meets
-// no leader.
+// readIndexRetryTicks is how long a ReadIndex waits before it is repeated. Raft drops one that finds no leader.
 const readIndexRetryTicks = 10
 
 // ReadPoint confirms the quorum of a single-group store and returns a position that includes
@@ -58,15 +57,15 @@ func (r *Replica) ReadPoint(ctx context.Context) (pdpb.ReadPoint, error) {
 }
 
 // ReadIndex is the first half of ReadPoint for callers that cannot wait: done is called once, by the group's
-// owner, with the index whose PointAt is the point. Any goroutine.
+// owner, with the index to pass to PointAt. Any goroutine.
 func (r *Replica) ReadIndex(done func(index uint64, err error)) {
 	r.mailbox.addRead(func(res readIndexResult) { done(res.index, res.err) })
 }
 
-// ConfirmLeader asks a quorum whether this replica leads. done is called once, by the group's owner,
-// with the term in which it did at some moment after the call; with 0 when another does. It waits until
-// there is a leader, and until a split that was committed at that moment is applied: it may have taken leases
-// away, and somebody else may keep their time already (L6). Any goroutine.
+// ConfirmLeader asks a quorum whether this replica leads. The group's owner calls done once, with a term in which it
+// led at some moment after the call, or with 0 if another replica leads. That waits until there is a leader, and until
+// every split that was committed at that moment is applied, because the new region's leader may already run the timers
+// of some leases (L6). Any goroutine.
 func (r *Replica) ConfirmLeader(done func(term uint64, err error)) {
 	r.mailbox.addRead(func(res readIndexResult) {
 		if res.err == nil && r.applier.splitsThrough(res.index) {
@@ -77,10 +76,8 @@ func (r *Replica) ConfirmLeader(done func(term uint64, err error)) {
 	})
 }
 
-// readIndexContext names a request. No other request of the group may ever have the same name: raft
-// counts the heartbeats that a quorum answers by it, and one that was asked earlier, by another replica
-// or in an earlier life of this one, would make a deposed leader seem confirmed; so would its late
-// answer be taken for one to a later question.
+// readIndexContext returns a name that is unique among all requests of the group, across replicas and restarts. Raft
+// matches responses by it, so late responses to an earlier request of the same name could confirm a deposed leader.
 func readIndexContext(self raftid.ReplicaID, life, seq uint64) []byte {
 	b := make([]byte, 0, 24)
 	for _, v := range [...]uint64{uint64(self), life, seq} {
@@ -91,7 +88,7 @@ func readIndexContext(self raftid.ReplicaID, life, seq uint64) []byte {
 
 func (ri *readIndexer) empty() bool { return len(ri.waiting) == 0 }
 
-// answered takes raft's answers; only the newest request's counts.
+// answered takes Raft's responses, and ignores those to earlier requests.
 func (ri *readIndexer) answered(states []raft.ReadState) {
 	for _, s := range states {
 		if len(ri.waiting) > 0 && bytes.Equal(s.RequestCtx, ri.ctx) {
@@ -113,8 +110,8 @@ func (ri *readIndexer) stop(more []readIndexWaiter) {
 	ri.waiting = nil
 }
 
-// serveReadIndex asks raft for those who wait. A leader asks only once the entry that opens its
-// term is applied: a single voter would answer before (A13).
+// serveReadIndex sends or repeats a ReadIndex for the waiters. A leader first applies the entry that opens its term,
+// because Raft would confirm a single voter before that (A13).
 func (r *Replica) serveReadIndex(h raftstore.Handle, ticks int) {
 	ri := &r.readIdx
 	ri.age += ticks

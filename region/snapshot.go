@@ -166,8 +166,8 @@ func (s *snapshotSink) open() error {
 		return fmt.Errorf("region %d: snapshot at %d with items through %d is behind the applied %d and %d", s.r.id, p.Index, p.Item, have.Index, have.Item)
 	}
 	if have := s.r.Descriptor(); p.Descriptor.Epoch < have.Epoch {
-		// The sender has not applied a change that the directory knows. If that is a split, what the sender
-		// has more has another replica here.
+		// The sender has not applied a change that the directory knows. If that is a split, the snapshot would
+		// overwrite keys that belong to another replica here.
 		return fmt.Errorf("region %d: snapshot is of epoch %d, this is epoch %d", s.r.id, p.Descriptor.Epoch, have.Epoch)
 	}
 	imp, err := s.r.cfg.Snapshots.Import(uint64(s.r.id), p.Descriptor.Span)
@@ -178,9 +178,9 @@ func (s *snapshotSink) open() error {
 	return nil
 }
 
-// behind says whether state at a position lacks something that is applied. The index alone does
-// not tell: an item that only decides attempts moves none, so a sender may have passed more of the
-// log and fewer items. Going back would take from readers and watchers what they were given (I4, I7).
+// behind reports whether the position p lacks something that have has applied. An item that only decides attempts does
+// not advance the index, so a sender can have a higher index and fewer items. Installing its state would undo what
+// readers and watchers have seen (I4, I7).
 func behind(p, have *Position) bool { return p.Index < have.Index || p.Item < have.Item }
 
 // Stale implements raftstore.StaleSink: what was applied since the stream was opened counts too.

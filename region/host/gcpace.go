@@ -30,8 +30,3 @@ func (p GCPace) Pause(chunk, running time.Duration, urgent bool) time.Duration {
 	factor := max(share/max(p.CPUs, gcCPUsMin)-1, 0)
 	return min(time.Duration(factor*float64(chunk)), longest)
 }
-
-// GCPause is GCPace.Pause for two cores.
-func GCPause(chunk, running time.Duration, urgent bool) time.Duration {
-	return GCPace{CPUs: 2}.Pause(chunk, running, urgent)
-}

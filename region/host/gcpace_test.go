@@ -20,7 +20,7 @@ func TestGCPause(t *testing.T) {
 		"far behind":                {5 * ms, 35 * time.Second, false, 0},
 		"behind for ever":           {5 * ms, 1000 * time.Hour, false, 0},
 	} {
-		if got := GCPause(tc.chunk, tc.running, tc.urgent); got != tc.want {
+		if got := (GCPace{CPUs: 2}).Pause(tc.chunk, tc.running, tc.urgent); got != tc.want {
 			t.Errorf("%s: %v, want %v", name, got, tc.want)
 		}
 	}

@@ -85,18 +85,6 @@ func (h *Host) All() []*Replica {
 	return slices.Clone(h.mu.sorted)
 }
 
-// Partition separates the regions that have an initialized local replica from the others.
-func (h *Host) Partition(regions []pdpb.Descriptor) (local, remote []pdpb.Descriptor) {
-	for _, d := range regions {
-		if h.Served(d.ID) != nil {
-			local = append(local, d)
-		} else {
-			remote = append(remote, d)
-		}
-	}
-	return local, remote
-}
-
 // Await waits until the local replica of a region is complete through a cut.
 func (h *Host) Await(ctx context.Context, id pdpb.RegionID, cut pdpb.Cut) error {
 	r := h.Get(id)

@@ -19,8 +19,14 @@ func fiveNodes(t *testing.T, change ...func(*config.Config)) *testCluster {
 	c := newCluster(t, 5, append(change, threeReplicas, splitAt("b", "d", "h", "k", "p", "t"))...)
 	c.start(c.nodes...)
 	for _, n := range c.nodes {
-		if here, elsewhere := n.n.host.Partition(n.n.oracle.Regions()); len(here) == 0 || len(elsewhere) == 0 {
-			t.Fatalf("%s has %d regions, and %d are elsewhere", n.cfg.Name, len(here), len(elsewhere))
+		regions, here := n.n.oracle.Regions(), 0
+		for _, d := range regions {
+			if n.n.host.Served(d.ID) != nil {
+				here++
+			}
+		}
+		if here == 0 || here == len(regions) {
+			t.Fatalf("%s has %d of %d regions", n.cfg.Name, here, len(regions))
 		}
 	}
 	return c
