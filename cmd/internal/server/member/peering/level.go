@@ -117,6 +117,9 @@ func (a *Agent) participants(v *view) []admission.Participant {
 func (a *Agent) raise(ctx context.Context, table *pdpb.Cluster) error {
 	cmd := &pdpb.Command{Kind: pdpb.RaiseLevel, Level: table.Level + 1, IfVersion: table.Version}
 	if cmd.Level == pdpb.LevelMembership {
+		if err := a.placement.Sync(ctx); err != nil { // a member without a replica of PD may have no directory yet
+			return err
+		}
 		d := a.placement.Directory()
 		cmd.PD, cmd.Replicas = table.PD, admission.Replicas(d.Mode, len(d.Stores), len(d.Regions[0].Peers), a.cfg.Replicas)
 	}
