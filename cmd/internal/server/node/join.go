@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -122,9 +123,9 @@ func (n *Node) join(ctx context.Context) error {
 		return err
 	}
 	for {
-		ready, alone := n.store.Ready(), n.peering.LacksCofounder()
+		ready, obstacle := n.store.Ready(), n.peering.FoundingObstacle()
 		var again <-chan time.Time
-		if alone {
+		if obstacle != "" {
 			ready, again = nil, time.After(20*time.Millisecond)
 		}
 		select {
@@ -153,10 +154,7 @@ func (n *Node) join(ctx context.Context) error {
 			if quorum := len(voters)/2 + 1; here < quorum {
 				what = fmt.Sprintf("waiting for a quorum of the placement group: %d of its %d members are reachable, and a quorum is %d", here, len(voters), quorum)
 			}
-			if alone {
-				what = "waiting for the other founder; to join a running member, this one needs an empty directory and --initial-cluster-state=existing"
-			}
-			n.log.Warn(what, zap.Duration("waited", time.Since(began)))
+			n.log.Warn(cmp.Or(obstacle, what), zap.Duration("waited", time.Since(began)))
 			continue
 		}
 		break

@@ -17,6 +17,8 @@ const (
 	outdated      = `outdated copy of its data directory: if this is a copy.*leave it stopped.*keep this directory.*member remove.*braid recover`
 	restoredTwice = `data directory, or a peer is left from an earlier restore.*braid recover.*new --initial-cluster-token`
 	otherToken    = `cluster ID mismatch.*keep this directory`
+	otherCluster  = `cluster ID mismatch.*--initial-cluster-state=existing`
+	predecessor   = `waiting until no member of the previous cluster runs`
 	wrongMember   = `belongs to member.*member remove`
 	unreached     = `no member has reached this run.*if it runs on a copy.*member update`
 	rival         = `found a node of another generation.*keep every data directory`
@@ -48,9 +50,9 @@ var short = []row{
 		start(2, 3), launch(1), exit(emptyBeside, 2, 3), wait(notRestored, 1),
 	}},
 	{"replaced member by member", [3]directory{empty, current, current}, []step{
-		start(2, 3), newToken(1), launch(1), neverServe(emptyBeside, 1), serve(latest, 2, 3),
-		stop(2), replace(empty, 2), newToken(2), launch(1, 2), neverServe(emptyBeside, 1, 2),
-		stop(3), replace(empty, 3), newToken(3), start(1, 2, 3), serve(absent, 1, 2, 3),
+		start(2, 3), newToken(1), launch(1), wait(otherCluster, 1), serve(latest, 2, 3),
+		stop(2), replace(empty, 2), newToken(2), launch(2), wait(predecessor, 1, 2),
+		stop(3), replace(empty, 3), newToken(3), start(3), serve(absent, 1, 2, 3),
 	}},
 	{"two recovered", [3]directory{recovered, recovered, current}, []step{
 		start(1), start(2), launch(3), neverServe(superseded, 3), say(rival, 2), twoGenerations(1),

@@ -37,7 +37,7 @@ func CheckGeneration(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb
 			mismatch = fmt.Sprintf(" (cluster ID mismatch: it has %x, and the flags describe %x)", s.ClusterId, id.ClusterID)
 		}
 		return fmt.Errorf(`refusing to serve an empty cluster: move this data directory aside; then restore the same backup here, or %s; `+
-			"the data is at %s, so keep that node's data directory, and stop it first if an empty cluster is to replace it%s", addAdvice, where, mismatch)
+			"the data is at %s, so keep that node's data directory%s", addAdvice, where, mismatch)
 	case sameID && hasAddress(id, dialed, s) && slices.Contains(s.Ancestors, id.Terms):
 		return fmt.Errorf("this member's cluster was superseded by an offline recovery at %s: move this data directory aside and keep it, because it may hold writes "+
 			"that the recovery lacks; then %s; if the recovery was a mistake, instead stop its members, move their directories aside, "+
@@ -64,10 +64,19 @@ func emptyBeside(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Sta
 	case !IsFounding(id):
 		return unwritten && restore.BeganWithData(s.GetTerms()) && hasAddress(id, dialed, s)
 	case s.GetClusterId() != id.ClusterID:
-		return hasHistory(s) && hasAddress(id, dialed, s)
+		// A founder's id is a hash of its URLs and the token, so a peer that has or remembers such an id shares the
+		// token. With a new token, the operator may be replacing a cluster member by member, which etcd permits.
+		sameToken := raftid.StoreID(s.GetStoreId()) == dialed || s.GetRecipientRun() != nil
+		return hasHistory(s) && hasAddress(id, dialed, s) && (sameToken || restore.BeganWithData(s.Terms))
 	}
 	// A cluster in another mode counts if it knew this member with data. Otherwise only the flags differ.
 	return restore.BeganWithData(s.Terms) || s.RecipientRun != nil
+}
+
+// IsPredecessor reports whether this store is founding an empty cluster, and the node dialed still runs another one at
+// a founder's URL. The store must then wait, or two clusters would serve one list of endpoints.
+func IsPredecessor(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Status) bool {
+	return IsFounding(id) && !restore.BeganWithData(id.Terms) && s.GetClusterId() != id.ClusterID && hasHistory(s) && hasAddress(id, dialed, s)
 }
 
 // AwaitRestore returns an error if this store is a restored founder, and the sender of s was not restored. The founder

@@ -48,6 +48,9 @@ func TestCheckGeneration(t *testing.T) {
 	addedWitness.Started = map[raftid.StoreID]datadir.Run{1: {}}
 	founder := member(1, 1)
 	founder.Joining = true
+	if !IsPredecessor(founder, 2, statusAt(&otherToken, own)) || IsPredecessor(founder, 2, statusAt(&otherToken, elsewhere)) {
+		t.Error("a founder with a new token must wait only for an old member at a founder's URL")
+	}
 	added := member(4, 1)
 	added.Joining, added.Founders, added.Table = true, nil, table(5, 1, 2, 3, 4)
 	otherMode := member(2, 1)
@@ -70,8 +73,7 @@ func TestCheckGeneration(t *testing.T) {
 		"restore of a started member":       {&old, restored, own, true, goesOn},
 		"founder beside a restore":          {founder, restored, own, false, empty},
 		"founder with another member list":  {founder, grown, own, false, empty},
-		"founder with a new token":          {founder, &otherToken, own, false, empty},
-		"new token behind a wrong name":     {founder, &otherToken, elsewhere, false, goesOn},
+		"founder with a new token":          {founder, &otherToken, own, false, goesOn},
 		"founder beside an added member":    {founder, &addedWitness, own, false, empty},
 		"new token beside a recovery":       {founder, &recoveredToken, own, false, empty},
 		"founder with a wrong name":         {founder, stranger, elsewhere, false, goesOn},

@@ -112,7 +112,7 @@ func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant) 
 
 // checkCofounder does not found a cluster of two with a member of another cluster, as when a second member is
 // started without --initial-cluster-state=existing. It writes nothing, so that the corrected flags can use the same
-// directory. If the other member does not respond yet, Agent.LacksCofounder holds this one back.
+// directory. If the other member does not respond yet, Agent.FoundingObstacle holds this one back.
 //
 // It refuses if that cluster has one of the listed URLs. Otherwise DNS may be wrong, so it waits.
 func (s *Startup) checkCofounder(ctx context.Context) error {

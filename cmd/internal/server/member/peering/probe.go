@@ -38,16 +38,25 @@ func (a *Agent) CheckPeers(ctx context.Context) error {
 	return cmp.Or(a.rivals.check(id), ctx.Err())
 }
 
-// LacksCofounder reports whether this node is founding an empty cluster of two, and has not met the other founder. Such
-// a cluster needs no quorum to bootstrap, but the other member may hold the data of a cluster that this one was to join.
-func (a *Agent) LacksCofounder() bool {
+// FoundingObstacle says what this node must wait for before it founds an empty cluster, or returns "".
+func (a *Agent) FoundingObstacle() string {
 	id := &a.view.Load().id
+	contacts, _ := a.rivals.recent()
+	for key, c := range contacts {
+		if key.dialed && admission.IsPredecessor(id, key.store, c.status) {
+			return "waiting until no member of the previous cluster runs at a founder's peer URL"
+		}
+	}
+	// A cluster of two needs no quorum to bootstrap, but the other member may hold the data of one that this node was to join.
 	if !admission.IsFounding(id) || len(id.Founders) != 2 || admission.IsRestored(id) {
-		return false
+		return ""
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return len(a.peers) == 0
+	if len(a.peers) == 0 {
+		return "waiting for the other founder; to join a running member, this one needs an empty directory and --initial-cluster-state=existing"
+	}
+	return ""
 }
 
 // probe exchanges statuses with whatever responds at a member's URLs, until that succeeds at one of them.
