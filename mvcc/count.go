@@ -13,8 +13,9 @@ func (c KeyCount) Minus(o KeyCount) KeyCount {
 	return KeyCount{c.Keys - o.Keys, c.KeyBytes - o.KeyBytes}
 }
 
-// StoredCounter is a Reader that can count parts of a span without reading them. The engine is one.
-type StoredCounter interface {
+// CountingReader is a Reader that can count parts of a span without reading them.
+type CountingReader interface {
+	Reader
 	// StoredCount counts the keys at rev from the start of span until end, which is within span. If they are not known,
 	// the caller scans them and asks again from end. All writes to span through rev must have been committed.
 	StoredCount(span Span, rev Revision) (n KeyCount, end []byte, known bool)

@@ -1,7 +1,5 @@
 package mvcc
 
-import "context"
-
 // GCRange is one span's part in a garbage collection.
 type GCRange struct {
 	Span Span
@@ -12,19 +10,10 @@ type GCRange struct {
 	Abandoned bool
 }
 
-// GCRanges is GC for several ranges. It calls pace first.
-func (s *MemStore) GCRanges(_ context.Context, ranges []GCRange, pace func() error) (total GCStats, err error) {
-	if err := pace(); err != nil {
-		return total, err
-	}
-	for _, r := range ranges {
-		if !r.Abandoned {
-			st := s.GC(r.Span, r.From, r.To)
-			total.Visited += st.Visited
-			total.Removed += st.Removed
-			total.Bytes += st.Bytes
-		}
-	}
-	total.Complete = true
-	return total, nil
+// GCStats says what one collection did.
+type GCStats struct {
+	Visited  int64 // revision index records looked at
+	Removed  int64 // versions removed, tombstones included
+	Bytes    int64 // LogicalSize of what was removed
+	Complete bool  // the walk reached its end
 }

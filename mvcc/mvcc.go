@@ -1,6 +1,6 @@
 // Package mvcc defines the revisioned state of a store: what a revision, a span and a version
 // are, and how state is read at a revision and written by batches. mvcc/engine implements Store
-// over Pebble.
+// over Pebble, and mvcc/mvccmem in memory for tests.
 //
 // The package knows nothing of raft, the network or clocks.
 package mvcc
@@ -8,8 +8,10 @@ package mvcc
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math"
+	"time"
 )
 
 // Revision counts the writing transactions of the whole store. A fresh store is at 1.
@@ -109,12 +111,25 @@ type ScanOptions struct {
 	Tombstones bool
 }
 
+// Lookup is the result for one of several keys.
+type Lookup struct {
+	// Version is what Get returns, or nil if the key has none. It is valid only during the call that receives it.
+	Version *Version
+	// DiskTime is how long the lookup has waited for reads of files.
+	DiskTime time.Duration
+}
+
 // Reader reads applied versions. All methods may be called from any goroutine. Byte slices
 // handed out belong to the caller for Get, and are valid only during the call for Scan.
 type Reader interface {
 	// Get returns the newest version of key with Mod <= at, a tombstone included; false when
 	// there is none.
 	Get(key []byte, at Revision) (Version, bool, error)
+	// Head is Get for callers that need no value. In the result, Value is nil and Key is key itself.
+	Head(key []byte, at Revision) (Version, bool, error)
+	// GetEach calls fn for each key in turn, until it returns false. It is quickest when the keys are
+	// sorted. Without values, the versions are as from Head.
+	GetEach(keys [][]byte, at Revision, values bool, fn func(Lookup) bool) error
 	// Scan calls fn with each key of span that is alive at the revision, in key order, until fn
 	// returns false.
 	Scan(span Span, at Revision, opts ScanOptions, fn func(v *Version) bool) error
@@ -139,6 +154,13 @@ type Reader interface {
 	Records(kind RecordKind, span Span, fn func(k RecordKey, value []byte) bool) error
 }
 
+// ErrSlotTaken says that a batch writes an event at a (revision, sub) that belongs to another
+// key (R1). Two transactions were given one revision: the store must stop, not overwrite.
+var ErrSlotTaken = errors.New("mvcc: revision slot is taken by another key")
+
+// ErrBatchDone says that a batch was used after Commit or Close.
+var ErrBatchDone = errors.New("mvcc: batch is already committed or closed")
+
 // Batch is a set of writes that becomes visible, and later durable, as one.
 type Batch interface {
 	// Put adds a version (or tombstone) and its revision-index record. The slices are copied.
@@ -151,25 +173,18 @@ type Batch interface {
 	SetRecord(k RecordKey, value []byte) error
 	// SetPosition records the opaque applied position of a group.
 	SetPosition(group uint64, position []byte) error
+	// DeletePosition removes the position of a group.
+	DeletePosition(group uint64) error
+	// AddKeys corrects the store's running count of live keys; see Version.Miscount.
+	AddKeys(n int64)
 	// Commit makes the batch visible to readers. It does not make it durable: the raft log does.
 	Commit() error
 	// Close releases a batch; it must be called once, after Commit or instead of it.
 	Close() error
 }
 
-// PositionDeleter is a Batch that can remove the position of a group. Those of MemStore and the engine can.
-type PositionDeleter interface {
-	DeletePosition(group uint64) error
-}
-
-// KeyCounter is a Batch of a store that keeps a running count of live keys. Those of MemStore and the engine are.
-type KeyCounter interface {
-	// AddKeys corrects the count; see Version.Miscount.
-	AddKeys(n int64)
-}
-
 // Store is the state of all replicas of one node.
 type Store interface {
-	Reader
+	CountingReader
 	NewBatch() Batch
 }

@@ -49,16 +49,6 @@ func (v *Version) String() string {
 	return s + fmt.Sprintf(" %q", v.Value)
 }
 
-// clone copies the version and, into one allocation, its slices.
-func (v *Version) clone() *Version {
-	c := *v
-	buf := make([]byte, 0, len(v.Key)+len(v.Value))
-	buf = append(append(buf, v.Key...), v.Value...)
-	c.Key = buf[:len(v.Key):len(v.Key)]
-	c.Value = buf[len(v.Key):]
-	return &c
-}
-
 // Miscount returns what must be added to a count of live keys that has taken the version at face value: a first version
 // as a new key, and a tombstone as one that is gone. That is wrong if the version's predecessor was not written.
 func (v *Version) Miscount(wasLive bool) int64 {

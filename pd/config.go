@@ -114,10 +114,6 @@ type Config struct {
 	Net order.Net
 	// Fates tells what the local replicas of regions know about entries (Y6), as order.Client.Fates does. Nil: nothing.
 	Fates func([]pdpb.EntryID) []pdpb.Fate
-	// Hold says that a cut should wait for more reports, although none is in flight, and wakes the group when
-	// it no longer does; nil: never. It is told how many writes come while a cut is on its way; without Now,
-	// always 0. What decides a transaction is never held. Called by the group's owner.
-	Hold func(meanwhile int) bool
 	// OrderWAL switches the WAL to or from writing all groups' records in order, as wal.Log.SharedFsync
 	// does. Nil disables shared fsync. Called by the group's owner.
 	OrderWAL func(on bool)

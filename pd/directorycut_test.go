@@ -5,7 +5,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"braid/pd/pdpb"
 	"braid/raftstore"
 )
 
@@ -18,7 +17,7 @@ type confirming struct {
 func (l *confirming) ReadIndex(context []byte) { l.context = context }
 
 func TestDirectoryCutPassesUndecidedCut(t *testing.T) {
-	l := &confirming{earlyLeader: newEarlyLeader(t, pdpb.LevelEarlyCuts)}
+	l := &confirming{earlyLeader: newEarlyLeader(t)}
 	l.offer(2, 1)
 	l.elect()
 	work := func(when string, want bool) {

@@ -55,7 +55,7 @@ type fateResponse struct {
 	fates   []pdpb.Fate
 }
 
-// NeedsCommit implements raftstore.CommitMachine.
+// NeedsCommit implements raftstore.StateMachine.
 func (r *Replica) NeedsCommit() bool { return !r.early.lazy }
 
 // EarlyGroup returns pd's configuration if it is led here and takes early parts, and otherwise nil.
@@ -146,9 +146,7 @@ func (c *earlyCuts) outcome(h raftstore.Handle, e *raftpb.Entry) early.Outcome {
 		return early.Kept
 	}
 	if c.proposer.Keeps(id.Index) {
-		if group, ok := h.(raftstore.EarlyHandle); ok {
-			group.Notify(id)
-		}
+		h.Notify(id)
 		return early.Kept
 	}
 	for i := id.Index + 1; i <= h.Committed(); i++ {
@@ -282,21 +280,16 @@ func (c *earlyCuts) askRemote(entries []pdpb.EntryID) {
 // welcome returns pd's configuration if it may make early cuts (Y1), and otherwise nil.
 func (c *earlyCuts) welcome() *pdpb.Descriptor {
 	r, table := c.r, c.r.machine.Cluster()
-	if !r.cutter.Opened() || !c.enabled() || len(table.PD.Peers) < 2 || r.shared.ordered || c.proposer.Paused() ||
+	if !r.cutter.Opened() || table == nil || len(table.PD.Peers) < 2 || r.shared.ordered || c.proposer.Paused() ||
 		r.peers.Waiting() || r.peers.Changing() {
 		return nil
 	}
 	return &table.PD
 }
 
-func (c *earlyCuts) enabled() bool {
-	table := c.r.machine.Cluster()
-	return table != nil && table.Level >= pdpb.LevelEarlyCuts
-}
-
 // needsSuccessor reports whether this leader has yet to propose a cut behind a kept early one (Y4).
 func (c *earlyCuts) needsSuccessor() bool {
-	return c.r.role.Leading && c.trailing && c.enabled()
+	return c.r.role.Leading && c.trailing && c.r.machine.Cluster() != nil
 }
 
 // endsLog reports whether this leader's last committed or proposed cut may be early. No configuration change may follow
@@ -308,23 +301,21 @@ func (c *earlyCuts) endsLog() bool {
 // assemble gives the regions that waited for the last cut a turn, so that their entries travel with the next (Y8). It
 // returns true while that cut must wait for them.
 func (c *earlyCuts) assemble(h raftstore.Handle) bool {
-	group, ok := h.(raftstore.EarlyHandle)
-	if !ok || c.proposer.Pending() != 0 {
+	if c.proposer.Pending() != 0 {
 		return false
 	}
 	c.in.Lock()
 	defer c.in.Unlock()
 	waiting := c.in.waiting
 	c.in.busy, c.in.waiting = false, waiting[:0]
-	group.Summon(waiting)
-	return len(waiting) > 0 || group.Assembling()
+	h.Summon(waiting)
+	return len(waiting) > 0 || h.Assembling()
 }
 
 // wantsCut reports whether a free cutter should make a cut although it may have no report.
 func (c *earlyCuts) wantsCut(h raftstore.Handle) bool {
 	if core := c.r.machine.Core(); c.proposer.Offered(core) {
-		group, ok := h.(raftstore.EarlyHandle)
-		if !ok || c.welcome() == nil || !group.VotersKeepUp() {
+		if c.welcome() == nil || !h.VotersKeepUp() {
 			c.proposer.Discard() // even parts that are not due would join an ordinary cut
 		} else if c.proposer.Due(core) {
 			return true

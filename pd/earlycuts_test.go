@@ -39,6 +39,10 @@ func (l *earlyLeader) Assembling() bool               { return false }
 func (l *earlyLeader) Summon(ids []raftid.GroupID)    { l.summoned = append(l.summoned, ids...) }
 func (l *earlyLeader) Notify(notice raftstore.Notice) { l.notices = append(l.notices, notice) }
 
+func (l *earlyLeader) StoreOf(id raftid.ReplicaID) (raftid.StoreID, bool) {
+	return raftid.StoreID(id), true
+}
+
 func (l *earlyLeader) Entries(lo, hi, _ uint64) ([]*raftpb.Entry, error) {
 	return l.log[lo-1 : hi-1], nil
 }
@@ -49,7 +53,7 @@ func (l *earlyLeader) Propose(data []byte) (index, term uint64, err error) {
 	return index, l.term, nil
 }
 
-func newEarlyLeader(t *testing.T, level pdpb.Level) *earlyLeader {
+func newEarlyLeader(t *testing.T) *earlyLeader {
 	stores := []pdpb.Store{{ID: 1}, {ID: 2}, {ID: 3}}
 	for i := range stores {
 		stores[i].PeerURLs = []string{"http://" + stores[i].ID.String()}
@@ -67,7 +71,7 @@ func newEarlyLeader(t *testing.T, level pdpb.Level) *earlyLeader {
 	l.host.replica.Store(l.r)
 	l.elect()
 	l.commit()
-	for next := pdpb.LevelMembership; next <= level; next++ {
+	for next := pdpb.LevelMembership; next <= pdpb.LevelMax; next++ {
 		raise := pdpb.Command{Kind: pdpb.RaiseLevel, Level: next, Replicas: 3, PD: placement.InitialPD(stores)}
 		if table := l.r.machine.Cluster(); table != nil {
 			raise = pdpb.Command{Kind: pdpb.RaiseLevel, Level: next, IfVersion: table.Version}
@@ -136,7 +140,7 @@ func (l *earlyLeader) expect(proposed string, revision int64) {
 }
 
 func TestEarlyCutIsKept(t *testing.T) {
-	l := newEarlyLeader(t, pdpb.LevelEarlyCuts)
+	l := newEarlyLeader(t)
 	l.offer(2, 1)
 	l.commit()
 	l.expect("early", 1)
@@ -162,7 +166,7 @@ func TestEarlyCutIsKept(t *testing.T) {
 }
 
 func TestNewLeaderProposesSuccessor(t *testing.T) {
-	l := newEarlyLeader(t, pdpb.LevelEarlyCuts)
+	l := newEarlyLeader(t)
 	l.offer(2, 1)
 	l.commit()
 	l.report(2, 1)
@@ -171,7 +175,7 @@ func TestNewLeaderProposesSuccessor(t *testing.T) {
 }
 
 func TestLateEntryDropsItsCut(t *testing.T) {
-	l := newEarlyLeader(t, pdpb.LevelEarlyCuts)
+	l := newEarlyLeader(t)
 	l.host.OfferEarly(l.writes(2, 1))
 	l.report(3, 2)
 	l.after(5, l.r.Hasten)
@@ -196,7 +200,7 @@ func TestInheritedEarlyCut(t *testing.T) {
 		record   string
 		revision int64
 	}{pdpb.FateCommitted: {"cut", 2}, pdpb.FateLost: {"drop", 1}} {
-		l := newEarlyLeader(t, pdpb.LevelEarlyCuts)
+		l := newEarlyLeader(t)
 		l.offer(2, 1)
 		l.elect()
 		l.after(100, l.r.Hasten)
@@ -211,15 +215,9 @@ func TestInheritedEarlyCut(t *testing.T) {
 	}
 }
 
-// Y1, V1.
+// Y1.
 func TestCutsThatAreNotEarly(t *testing.T) {
-	l := newEarlyLeader(t, pdpb.LevelEarlyCuts-1)
-	if l.offer(2, 1); l.host.EarlyGroup() != nil {
-		t.Error("early parts are welcome before the cluster version has risen")
-	}
-	l.expect("", 1)
-
-	l = newEarlyLeader(t, pdpb.LevelEarlyCuts)
+	l := newEarlyLeader(t)
 	l.lagging = true
 	l.offer(2, 1)
 	l.expect("", 1)
@@ -265,7 +263,7 @@ func (l *reconfigurable) ProposeConfChange(raftstore.ConfChange) (uint64, error)
 
 // Y4.
 func TestConfigurationChangeWaitsForSuccessor(t *testing.T) {
-	l := &reconfigurable{earlyLeader: newEarlyLeader(t, pdpb.LevelEarlyCuts)}
+	l := &reconfigurable{earlyLeader: newEarlyLeader(t)}
 	work := func(changes int) {
 		t.Helper()
 		l.committed = uint64(len(l.log))
@@ -298,7 +296,7 @@ func (l *earlyLeader) prepares(id pdpb.RegionID) pdpb.Report {
 }
 
 func TestEarlyCutDecidesATransaction(t *testing.T) {
-	l := newEarlyLeader(t, pdpb.LevelEarlyCuts)
+	l := newEarlyLeader(t)
 	l.host.OfferEarly(l.prepares(2))
 	l.r.Work(l)
 	l.expect("", 1) // a cut for one prepare would be in the way of the other

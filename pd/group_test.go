@@ -16,6 +16,8 @@ import (
 	"braid/raftstore"
 	"braid/raftstore/raftcheck"
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftmem"
+	"braid/raftstore/raftmem/memcheck"
 )
 
 // cluster runs members of pd over real raft groups with logs in memory. One goroutine drives all
@@ -35,7 +37,7 @@ type member struct {
 	replica *Replica
 	client  *order.Client
 	group   *raftstore.Group
-	log     *raftstore.MemLog
+	log     *raftmem.Log
 	check   *raftcheck.Replica
 
 	mu      sync.Mutex
@@ -59,7 +61,7 @@ func newCluster(t *testing.T, n int) *cluster {
 	storeOf := func(r raftid.ReplicaID) (raftid.StoreID, bool) { return raftid.StoreID(r), true }
 	var raft raftcheck.Group
 	for _, id := range ids {
-		m := &member{c: c, id: id, log: raftstore.NewMemLog(), check: raft.Start(uint64(id))}
+		m := &member{c: c, id: id, log: raftmem.NewLog(), check: raft.Start(uint64(id))}
 		c.members = append(c.members, m)
 		calls := order.NewCalls(m, time.Second)
 		c.calls = append(c.calls, calls)
@@ -162,7 +164,7 @@ func (c *cluster) run() {
 				busy = true
 				out.Reset()
 				m.group.Process(&in, &out)
-				if err := m.log.CheckTurn(m.check, m.group, &out); err != nil {
+				if err := memcheck.Turn(m.check, m.log, m.group, &out); err != nil {
 					c.t.Error(err)
 				}
 				for _, msg := range out.Messages {
@@ -187,7 +189,8 @@ type counter struct {
 	got   chan pdpb.Item
 }
 
-func (r *counter) Leading() bool { return r.leads }
+func (r *counter) Fate(pdpb.EntryID) pdpb.Fate { return pdpb.FateUnknown }
+func (r *counter) Leading() bool               { return r.leads }
 
 func (r *counter) Wanted() uint64 {
 	r.mu.Lock()

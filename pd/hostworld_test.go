@@ -11,6 +11,8 @@ import (
 	"braid/raftstore"
 	"braid/raftstore/raftcheck"
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftmem"
+	"braid/raftstore/raftmem/memcheck"
 )
 
 const worldTick = 100 * time.Millisecond
@@ -30,7 +32,7 @@ type world struct {
 type worldStore struct {
 	w     *world
 	id    raftid.StoreID
-	log   *raftstore.MemLog
+	log   *raftmem.Log
 	table *pdpb.Cluster // as cached on disk
 	life  uint64
 	down  bool
@@ -48,7 +50,7 @@ type worldStore struct {
 func newWorld(t *testing.T, voters, stores int, limits Limits) *world {
 	w := &world{t: t, boot: &Bootstrap{ClusterID: 1}, limits: limits}
 	for i := range stores {
-		s := &worldStore{w: w, id: raftid.StoreID(i + 1), log: raftstore.NewMemLog()}
+		s := &worldStore{w: w, id: raftid.StoreID(i + 1), log: raftmem.NewLog()}
 		w.stores = append(w.stores, s)
 		w.boot.Stores = append(w.boot.Stores, pdpb.Store{ID: s.id, PeerURLs: []string{"http://peer" + s.id.String()}, ClientURLs: []string{"http://client"}})
 	}
@@ -229,7 +231,7 @@ func (s *worldStore) turn() {
 	in := s.in
 	s.in = raftstore.Input{}
 	s.group.Process(&in, &out)
-	s.w.check(s.log.CheckTurn(s.check, s.group, &out))
+	s.w.check(memcheck.Turn(s.check, s.log, s.group, &out))
 	for _, m := range out.Messages {
 		s.sendRaft(raftid.ReplicaID(m.GetTo()), func(dst *worldStore) { dst.in.Messages = append(dst.in.Messages, m) })
 	}

@@ -44,6 +44,9 @@ type lab struct {
 
 // labNode is a store: a member of pd, a client, and a replica of every region.
 type labNode struct {
+	raftstore.Handle // for the methods of reconfiguration and early cuts, which the lab does not use
+
+	now     time.Duration
 	lab     *lab
 	id      raftid.StoreID
 	replica *Replica
@@ -133,8 +136,8 @@ func (n *labNode) start(b *Bootstrap, members []raftid.StoreID) {
 	}
 	r, err := NewReplica(Config{
 		Store: n.id, Life: l.sessions, Wake: func() { n.work = true }, Bootstrap: b, Local: n.client, Sender: n, Net: n,
-		StoreOf: func(r raftid.ReplicaID) (raftid.StoreID, bool) { return raftid.StoreID(r), true },
-		Limits:  Limits{CheckpointEvery: 50}, Hold: n.hold,
+		StoreOf: n.StoreOf,
+		Limits:  Limits{CheckpointEvery: 50}, Now: func() time.Duration { return n.now }, Pacing: Pacing{After: n.after},
 		OnApply: n.onApply, Mutants: &l.mutants,
 	}, n.cp)
 	if err != nil {
@@ -144,15 +147,20 @@ func (n *labNode) start(b *Bootstrap, members []raftid.StoreID) {
 	n.client.SetMember(r)
 }
 
-// hold is Config.Hold: now and then a cut waits, and whoever holds it wakes the group.
-func (n *labNode) hold(int) bool {
-	l := n.lab
-	if l.rnd.Intn(3) > 0 {
-		return false
+// maybeRest now and then makes the next cut wait, as a crowded one would.
+func (n *labNode) maybeRest() {
+	if p := &n.replica.cutPace; !p.holding && n.lab.rnd.Intn(3) == 0 {
+		p.restUntil = n.now + restMin
 	}
-	l.stats.held++
-	l.net = append(l.net, func() { n.work = true })
-	return true
+}
+
+// after is Pacing.After. Time passes only here.
+func (n *labNode) after(d time.Duration, wake func()) {
+	n.lab.stats.held++
+	n.lab.net = append(n.lab.net, func() {
+		n.now += d
+		wake()
+	})
 }
 
 func (l *lab) fail(format string, args ...any) {
@@ -364,6 +372,7 @@ func (n *labNode) step() {
 			n.reads = nil
 			n.update(raftstore.Update{ReadStates: rs})
 		}
+		n.maybeRest()
 		if n.replica.Work(n) {
 			n.work = true
 		}
@@ -384,6 +393,11 @@ func (n *labNode) Detach(f func())              { f(); n.work = true }
 func (n *labNode) Later(d raftstore.Deferred)   { d.Run() }
 func (n *labNode) Truncate(uint64)              {}
 func (n *labNode) ConfState() *raftpb.ConfState { return nil }
+
+func (n *labNode) Summon([]raftid.GroupID) {}
+func (n *labNode) Assembling() bool        { return false }
+
+func (n *labNode) StoreOf(r raftid.ReplicaID) (raftid.StoreID, bool) { return raftid.StoreID(r), true }
 
 func (n *labNode) Entries(lo, hi, _ uint64) ([]*raftpb.Entry, error) {
 	return n.lab.committed[lo-1 : hi-1], nil
@@ -420,8 +434,9 @@ func (n *labNode) Checkpoint(index, term uint64, data []byte) {
 }
 
 // The replicas of regions.
-func (c *labReplica) Leading() bool  { return c.region.leader == int(c.node.id)-1 }
-func (c *labReplica) Wanted() uint64 { return c.have + 1 }
+func (c *labReplica) Fate(pdpb.EntryID) pdpb.Fate { return pdpb.FateUnknown }
+func (c *labReplica) Leading() bool               { return c.region.leader == int(c.node.id)-1 }
+func (c *labReplica) Wanted() uint64              { return c.have + 1 }
 
 func (c *labReplica) BuildReport() (pdpb.Report, bool) {
 	g := c.region

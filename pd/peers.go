@@ -7,8 +7,6 @@ import (
 	"braid/raftstore/reconfig"
 )
 
-var _ raftstore.PeerMachine = (*Replica)(nil)
-
 // ChangePeers changes pd's own configuration if this replica leads and the change is safe. done is called
 // once, with nil after the change is applied here. Any goroutine.
 func (r *Replica) ChangePeers(c pdpb.PeerChange, done func(error)) { r.peers.Change(c, done) }
@@ -16,7 +14,7 @@ func (r *Replica) ChangePeers(c pdpb.PeerChange, done func(error)) { r.peers.Cha
 // ReportPeers reports the progress of pd's replicas, or false if this one does not lead. Any goroutine.
 func (r *Replica) ReportPeers(done func(pdpb.GroupReport, bool)) { r.peers.Report(done) }
 
-// Addresses implements raftstore.PeerMachine.
+// Addresses implements raftstore.StateMachine.
 func (r *Replica) Addresses() []raftstore.Address {
 	if d := r.descriptor(); d != nil {
 		return reconfig.Addresses(d)
@@ -24,7 +22,7 @@ func (r *Replica) Addresses() []raftstore.Address {
 	return nil
 }
 
-// ReplicaState implements raftstore.PeerMachine. The state is as durable as the log that holds it.
+// ReplicaState implements raftstore.StateMachine. The state is as durable as the log that holds it.
 func (r *Replica) ReplicaState() (applied uint64, flushed bool) {
 	return r.Status().Applied, !r.uninitialized.Load()
 }

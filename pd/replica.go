@@ -39,11 +39,9 @@ type Replica struct {
 	confirmations     int // ticks that the confirmation in flight has seen
 	bootTerm          uint64
 	dirTold           uint64
-	lastCheck         uint64        // applied index of the last checkpoint
-	logBytes          uint64        // applied since
-	checkpointBytes   uint64        // size of the last one written here
-	cutAt             time.Duration // when the last cut was proposed here
-	meanwhile         float64       // writes that come while a cut is on its way, lately
+	lastCheck         uint64 // applied index of the last checkpoint
+	logBytes          uint64 // applied since
+	checkpointBytes   uint64 // size of the last one written here
 	cutPace, readPace pacer
 	remoteReports     int           // since the last cut was applied
 	offered           []pdpb.Report // between confirm and intake
@@ -184,9 +182,7 @@ func (r *Replica) Update(h raftstore.Handle, u raftstore.Update) {
 		r.roleChanged = true
 		r.cutPace.reset()
 		r.readPace.reset()
-		if p, ok := h.(raftstore.PeerHandle); ok {
-			r.leader, _ = p.StoreOf(r.role.Leader)
-		}
+		r.leader, _ = h.StoreOf(r.role.Leader)
 		r.cutter.Role(r.role.Leading, r.role.Term, r.role.Open)
 		r.early.reset()
 		r.reads.Fail(func(done readReply) { r.answerRead(done, pdpb.ReadPoint{}, r.notLeader()) })
@@ -373,7 +369,6 @@ func (r *Replica) applyEntry(e *raftpb.Entry, outcome early.Outcome) {
 	}
 	mine := prop != nil && prop.index == index && prop.term == term
 	if mine && res.Cut != nil && r.cfg.Now != nil {
-		r.measure(res.Cut.Revisions, prop.at)
 		r.cutPace.end(res.Cut.Revisions >= crowdedWrites && r.remoteReports >= crowdedReports)
 		r.remoteReports = 0
 	}
@@ -401,16 +396,6 @@ func (r *Replica) applyEntry(e *raftpb.Entry, outcome early.Outcome) {
 func (r *Replica) regionEnded(id pdpb.RegionID) {
 	r.feed.ended(r.machine.Core(), id)
 	r.cutter.Forget(id)
-}
-
-// measure notes how many writes come while a cut is on its way, from one that covers so many since the one
-// before. How far cuts are apart makes no difference to that.
-func (r *Replica) measure(writes uint64, proposed time.Duration) {
-	if passed := proposed - r.cutAt; passed > 0 {
-		took := min(r.cfg.Now()-proposed, passed)
-		r.meanwhile += (float64(writes)*float64(took)/float64(passed) - r.meanwhile) / 4
-	}
-	r.cutAt = proposed
 }
 
 // confirm shows the reports to the proposer of early cuts, before apply, which may be waiting for them. It leaves
@@ -470,7 +455,7 @@ func (r *Replica) propose(h raftstore.Handle) {
 			r.bootTerm = r.role.Term
 		}
 	}
-	if len(r.queue) == 0 && r.cutter.Patient() && (r.cutPace.hold() || r.cfg.Hold != nil && r.cfg.Hold(int(r.meanwhile))) {
+	if len(r.queue) == 0 && r.cutter.Patient() && r.cutPace.hold() {
 		return
 	}
 	for r.cutter.Free() && r.early.proposer.Pending() == 0 { // the next cut would keep an undecided one (Y4)

@@ -34,6 +34,12 @@ func (l *scaleLeader) Term() uint64 { return 1 }
 
 func (l *scaleLeader) Leading() (uint64, bool) { return 0, true }
 
+func (l *scaleLeader) StoreOf(raftid.ReplicaID) (raftid.StoreID, bool) { return 1, true }
+
+func (l *scaleLeader) Summon([]raftid.GroupID) {}
+
+func (l *scaleLeader) Assembling() bool { return false }
+
 func (l *scaleLeader) Entries(_, _, _ uint64) ([]*raftpb.Entry, error) {
 	return []*raftpb.Entry{l.entry}, nil
 }

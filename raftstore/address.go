@@ -64,8 +64,4 @@ func (g *Group) learnAddresses(list []Address) {
 }
 
 // loadAddresses reads the addresses in the machine's state, at start and after a snapshot.
-func (g *Group) loadAddresses() {
-	if g.peerMachine != nil {
-		g.learnAddresses(g.peerMachine.Addresses())
-	}
-}
+func (g *Group) loadAddresses() { g.learnAddresses(g.cfg.Machine.Addresses()) }

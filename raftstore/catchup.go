@@ -104,3 +104,6 @@ func (g *Group) endCatchUps() {
 	}
 	g.writeCheckpoint()
 }
+
+// entryOverheadBytes is what an entry counts beside its data where sizes are estimated.
+const entryOverheadBytes = 16

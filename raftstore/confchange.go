@@ -15,32 +15,6 @@ import (
 	"braid/raftstore/wal"
 )
 
-// PeerMachine is a StateMachine whose group can change its configuration.
-type PeerMachine interface {
-	// Addresses returns the replicas of the applied configuration. Owner only.
-	Addresses() []Address
-	// ReplicaState returns the applied index, and whether the state would survive a crash without
-	// help from any other group's log. It is also called while the machine is parked.
-	ReplicaState() (applied uint64, flushed bool)
-}
-
-// PeerHandle is the Handle that a Group passes to its machine, with what reconfiguration needs.
-type PeerHandle interface {
-	Handle
-	// StoreOf returns the store of a replica.
-	StoreOf(raftid.ReplicaID) (raftid.StoreID, bool)
-	// ProposeConfChange is Propose for a configuration change. It also returns ErrDropped until the
-	// previous change has taken effect.
-	ProposeConfChange(ConfChange) (index uint64, err error)
-	// PollPeers asks all replicas for their state. Work is called when the result may have changed.
-	PollPeers() Poll
-	// PollResult returns the leader's view of all replicas, itself included. final says that there is
-	// nothing more to wait for. The poll must be of the current term.
-	PollResult(Poll) (peers []PeerProgress, final bool)
-}
-
-var _ PeerHandle = (*Group)(nil)
-
 // ConfChange is the content of a configuration change entry.
 type ConfChange struct {
 	// Changes are empty to leave a joint configuration.
@@ -98,7 +72,7 @@ func DecodeConfChange(e *raftpb.Entry) (ConfChange, error) {
 	return c, nil
 }
 
-// ProposeConfChange implements PeerHandle. It replaces raft's own validation, which reports success
+// ProposeConfChange implements Handle. It replaces raft's own validation, which reports success
 // and appends an empty entry instead.
 func (g *Group) ProposeConfChange(c ConfChange) (uint64, error) {
 	if g.state != raft.StateLeader || g.handed < max(g.open, g.confProposed) || g.full() {
@@ -174,9 +148,6 @@ func (g *Group) progressOf(id raftid.ReplicaID) (found tracker.Progress) {
 // for ever: the replica with the longest log does not know that it was promoted, or the candidate
 // does not know that this replica was demoted. So pre-votes carry the news both ways (G6).
 func (g *Group) shareConfCommit(m *raftpb.Message) {
-	if g.peerMachine == nil {
-		return
-	}
 	to := raftid.ReplicaID(m.GetTo())
 	switch m.GetType() {
 	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp:

@@ -21,16 +21,9 @@ type convoy struct {
 	awaited atomic.Int32
 
 	mu   sync.Mutex
-	held outbox // messages of coupled turns
-	log  kicker // has deferred records; nil if there is nothing to depart
+	held outbox   // messages of coupled turns
+	log  LogStore // has deferred records; nil if there is nothing to depart
 }
-
-// kicker is a LogStore that can start the write of deferred records.
-type kicker interface{ Kick() }
-
-type noKick struct{}
-
-func (noKick) Kick() {}
 
 // summon gives regions a turn whose records are deferred, and then pd's group one.
 func (s *Store) summon(regions []raftid.GroupID, box *outbox) {
@@ -57,9 +50,7 @@ func (c *convoy) await(n int32) bool { return c.awaited.Add(n) == 0 }
 func (c *convoy) join(r *replica, out *Output) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.log, _ = r.group.log.(kicker); c.log == nil {
-		c.log = noKick{}
-	}
+	c.log = r.group.log
 	if out.Coupled {
 		c.held.add(r, out)
 	}
@@ -88,7 +79,7 @@ func (s *Store) finishConvoy(box *outbox) {
 
 // depart is called before a turn of pd's group. Unless regions are awaited, it moves the held messages into box, and
 // returns the log to kick after the turn, if any.
-func (c *convoy) depart(box *outbox) (log kicker, assembling bool) {
+func (c *convoy) depart(box *outbox) (log LogStore, assembling bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if assembling = c.awaited.Load() > 0; assembling || c.log == nil {

@@ -13,6 +13,7 @@ import (
 
 	"braid/raftstore/raftid"
 	"braid/raftstore/raftwire"
+	"braid/raftstore/standing"
 	"braid/raftstore/wal"
 )
 
@@ -36,6 +37,14 @@ func (n *convoyNode) SendRaft(to raftid.StoreID, _ bool, b []byte) bool {
 	return true
 }
 
+func (n *convoyNode) SendHeartbeats(to raftid.StoreID, b []byte) bool { return n.SendRaft(to, true, b) }
+
+func (n *convoyNode) OnUp(func(raftid.StoreID))                 {}
+func (n *convoyNode) Alive(raftid.StoreID) bool                 { return true }
+func (n *convoyNode) Blocked(raftid.StoreID) bool               { return false }
+func (n *convoyNode) DropBacklogs()                             {}
+func (n *convoyNode) Standing(raftid.StoreID) standing.Standing { return standing.Normal }
+func (n *convoyNode) LocalUnfit() bool                          { return false }
 func (n *convoyNode) HandleRaft(f func(raftid.StoreID, []byte)) { n.receive = f }
 func (n *convoyNode) OnDown(func(raftid.StoreID))               {}
 func (n *convoyNode) HandleSnapshot(func(context.Context, raftid.StoreID, raftid.GroupID, []byte, io.Reader) error) {
@@ -63,22 +72,24 @@ func (l countingLog) Append(rec *wal.Record) {
 type scripted struct {
 	StateMachine
 	mu    sync.Mutex
-	steps []func(EarlyHandle) bool
+	steps []func(Handle) bool
 }
 
 func (m *scripted) Update(Handle, Update) {}
+func (m *scripted) Addresses() []Address  { return nil }
+func (m *scripted) NeedsCommit() bool     { return false }
 func (m *scripted) Idle() bool            { return false }
 
 func (m *scripted) Work(h Handle) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.steps) > 0 && m.steps[0](h.(EarlyHandle)) {
+	if len(m.steps) > 0 && m.steps[0](h) {
 		m.steps = m.steps[1:]
 	}
 	return false
 }
 
-func (m *scripted) run(steps ...func(EarlyHandle) bool) {
+func (m *scripted) run(steps ...func(Handle) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.steps = steps
@@ -136,18 +147,18 @@ func convoyCluster(t *testing.T) (leader *convoyNode, awaitCommit func(index uin
 	return nodes[1], awaitCommit
 }
 
-func proposeCoupled(h EarlyHandle) bool {
+func proposeCoupled(h Handle) bool {
 	h.Couple()
 	_, _, err := h.Propose([]byte("entry"))
 	return err == nil
 }
 
-func summonRegions(h EarlyHandle) bool {
+func summonRegions(h Handle) bool {
 	h.Summon([]raftid.GroupID{2, 3})
 	return true
 }
 
-func proposeAssembled(h EarlyHandle) bool {
+func proposeAssembled(h Handle) bool {
 	if h.Assembling() {
 		return false
 	}
@@ -167,7 +178,7 @@ func TestConvoySharesSyncAndBatch(t *testing.T) {
 			syncs, convoys = syncs-n.log.Stats().Syncs, convoys-n.convoys.Load()
 			n.deferred.Store(0)
 		}
-		leader.machines[raftid.PDGroup].run(func(h EarlyHandle) bool {
+		leader.machines[raftid.PDGroup].run(func(h Handle) bool {
 			leader.machines[2].run(proposeCoupled)
 			leader.machines[3].run(proposeCoupled)
 			return summonRegions(h)
@@ -217,7 +228,7 @@ func TestConvoyAlwaysDeparts(t *testing.T) {
 // removeDuringTurn calls during while a group is in a turn, and then removes the group before that turn ends.
 func (n *convoyNode) removeDuringTurn(t *testing.T, g raftid.GroupID, during func()) {
 	r, entered := n.store.replica(g), make(chan struct{})
-	n.machines[g].run(func(EarlyHandle) bool {
+	n.machines[g].run(func(Handle) bool {
 		close(entered)
 		<-r.ctx.Done()
 		return true

@@ -18,6 +18,6 @@
 // all other messages at once. A group with nothing to do falls asleep and costs nothing (B12). A group whose state
 // is missing votes and keeps its log, and waits for a snapshot (D4, B6).
 //
-// A group whose machine is a PeerMachine can change its configuration (confchange.go); package
-// reconfig decides whether a change is safe.
+// A group can change its configuration (confchange.go); package reconfig decides whether a change
+// is safe.
 package raftstore

@@ -52,7 +52,7 @@ type GroupConfig struct {
 	// a leader keeps up to KeepForFollowers (32768, negative for none) for a follower that is
 	// alive and behind, because sending entries is cheaper than sending the state.
 	KeepEntries, KeepForFollowers int
-	// KeepBytes further limits the size of KeepEntries, in a wal.GroupLog or MemLog. Nil: no limit.
+	// KeepBytes further limits the size of KeepEntries. Nil: no limit.
 	KeepBytes func() uint64
 	// KeepForSnapshotBytes (1 GiB) is how much a leader appends after taking a snapshot before it stops
 	// keeping the log for the receiver (G5).
@@ -73,12 +73,11 @@ type GroupConfig struct {
 	// shell must report changes in Input.Down and Input.Up. Nil: all stores are.
 	Alive func(raftid.StoreID) bool
 	// Blocked reports that entries for a live store have not arrived for two election timeouts. It may start to find
-	// that out only when it is first asked. Unfit reports that this store is a last choice for leadership.
-	// SteppedDown is called when a leader steps down for either reason. Each may be nil (B17).
+	// that out only when it is first asked. SteppedDown is called when a leader steps down for that reason, or
+	// because its store is a last choice. Each may be nil (B17).
 	Blocked     func(raftid.StoreID) bool
-	Unfit       func() bool
 	SteppedDown func(blocked bool)
-	// Standings orders the turns of an election. Nil: only Alive and Unfit do.
+	// Standings orders the turns of an election. Nil: only Alive does, and this store is no last choice.
 	Standings Standings
 	// Full says that too much waits for the disk: then nothing new is taken into the log, neither
 	// proposals, which get ErrDropped, nor a leader's appends, which raft repeats. Nil: never.
@@ -158,9 +157,8 @@ type Group struct {
 	// peers are all replicas of the configuration but this one.
 	peers         []raftid.ReplicaID
 	addresses     []Address
-	peersVersion  uint64      // changes with peers and addresses
-	confProposed  uint64      // index of the newest change proposed in this term
-	peerMachine   PeerMachine // the machine, if it is one
+	peersVersion  uint64 // changes with peers and addresses
+	confProposed  uint64 // index of the newest change proposed in this term
 	polls         polling
 	leaderSilence int    // ticks since the last heartbeat
 	heartbeats    uint64 // received
@@ -244,7 +242,6 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 	if err := g.startRaft(g.cfg.Applied); err != nil {
 		return nil, err
 	}
-	g.peerMachine, _ = cfg.Machine.(PeerMachine)
 	g.loadAddresses()
 	g.campaign = g.soleVoter()
 	// The machine learns in the first turn where it stands.
@@ -416,7 +413,8 @@ func (g *Group) Process(in *Input, out *Output) {
 		g.Truncate(g.released)
 	}
 	g.quiesce(in.Ticks, in.Crowded)
-	out.Messages = append(out.Messages[:before], withoutNeedless(out.Messages[before:], g.lazyCommit() && !g.probing)...)
+	lazy := g.cfg.LazyCommit && !g.cfg.Machine.NeedsCommit() && !g.probing
+	out.Messages = append(out.Messages[:before], withoutNeedless(out.Messages[before:], lazy)...)
 	g.out = nil
 }
 

@@ -15,8 +15,8 @@ import (
 // Standings is a store's view of all stores, including itself.
 type Standings interface {
 	Standing(raftid.StoreID) standing.Standing
-	// FollowsOrder reports whether a store is known to take its election turns from the standings.
-	FollowsOrder(raftid.StoreID) bool
+	// LocalUnfit reports whether this store is a last choice for leadership, even while its standing is worse.
+	LocalUnfit() bool
 }
 
 // leadership gives a replica's facts to package standing, and carries out its step-downs (B17).
@@ -64,7 +64,7 @@ func stepDown(g *Group, blocked bool) {
 	g.out.Messages = append(g.out.Messages[:sent], slices.DeleteFunc(g.out.Messages[sent:], heartbeat)...)
 }
 
-// takeResignation begins an election at once. A follower of an older release waits for its timeout instead.
+// takeResignation begins an election at once.
 func (l *leadership) takeResignation(g *Group, c *Control) {
 	g.drain()
 	if c.Term != g.term || g.lead != uint64(c.From) {
@@ -90,7 +90,7 @@ func (l *leadership) outdated(m *raftpb.Message) bool {
 
 func (l *leadership) abstains(g *Group) bool { return l.tenure.Abstains(votersOf(g), isLastChoice(g)) }
 
-func isLastChoice(g *Group) bool { return g.cfg.Unfit != nil && g.cfg.Unfit() }
+func isLastChoice(g *Group) bool { return g.cfg.Standings != nil && g.cfg.Standings.LocalUnfit() }
 
 // votersOf returns what any replica knows of its group's voters.
 func votersOf(g *Group) standing.Voters {
@@ -103,11 +103,9 @@ func votersOf(g *Group) standing.Voters {
 		v.Local = v.Replica == g.cfg.Replica
 		switch store, known := g.StoreOf(v.Replica); {
 		case known && g.cfg.Standings != nil:
-			v.Standing, v.FixedTurn = g.cfg.Standings.Standing(store), !g.cfg.Standings.FollowsOrder(store)
+			v.Standing = g.cfg.Standings.Standing(store)
 		case !v.Local && g.isDown(v.Replica):
 			v.Standing = standing.Down
-		case v.Local && isLastChoice(g):
-			v.Standing = standing.LastChoice
 		}
 		voters = append(voters, v)
 	}

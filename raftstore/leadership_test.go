@@ -95,7 +95,7 @@ func TestLastChoiceStepsDownOnlyIfLate(t *testing.T) {
 		if late {
 			s.loses = []uint64{1}
 		}
-		s.nodes[1].g.cfg.Unfit = func() bool { return true }
+		s.setStandings(standingsOf{1: standing.LastChoice})
 		s.pass(6)
 		if leader := s.workingLeader(); leader == 0 || (leader != 1) != late {
 			t.Errorf("late %v: replica %d leads", late, leader)
@@ -121,15 +121,20 @@ func TestStepDownsComeToRestIfAllAreBlocked(t *testing.T) {
 // standingsOf gives the stores that it lists a standing other than normal.
 type standingsOf map[raftid.StoreID]standing.Standing
 
-func (s standingsOf) Standing(store raftid.StoreID) standing.Standing { return s[store] }
-func (standingsOf) FollowsOrder(raftid.StoreID) bool                  { return true }
+// viewOf implements Standings for one store.
+type viewOf struct {
+	self raftid.StoreID
+	all  standingsOf
+}
+
+func (v viewOf) Standing(store raftid.StoreID) standing.Standing { return v.all[store] }
+func (v viewOf) LocalUnfit() bool                                { return v.all[v.self] == standing.LastChoice }
 
 // setStandings tells all replicas the same.
 func (s *sickGroup) setStandings(standings standingsOf) {
 	for id, n := range s.nodes {
 		if n.g != nil {
-			n.g.cfg.Standings = standings
-			n.g.cfg.Unfit = func() bool { return standings[raftid.StoreID(id)] == standing.LastChoice }
+			n.g.cfg.Standings = viewOf{raftid.StoreID(id), standings}
 			n.g.cfg.Alive = func(store raftid.StoreID) bool { return standings[store] != standing.Down }
 		}
 	}

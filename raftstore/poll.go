@@ -28,7 +28,7 @@ const (
 	StateInstalling
 )
 
-// Poll identifies one call of PeerHandle.PollPeers.
+// Poll identifies one call of Handle.PollPeers.
 type Poll struct {
 	round              uint64
 	deadline           int
@@ -79,7 +79,7 @@ func (p *polling) peer(id raftid.ReplicaID) *polledPeer {
 	return nil
 }
 
-// PollPeers implements PeerHandle.
+// PollPeers implements Handle.
 func (g *Group) PollPeers() Poll {
 	g.wake()
 	g.polls.round++
@@ -114,10 +114,10 @@ func (g *Group) replicaState() (state ReplicaState, applied uint64) {
 	if g.install != nil {
 		return StateInstalling, 0
 	}
-	if g.peerMachine == nil || g.uninitialized {
+	if g.uninitialized {
 		return StateMissing, 0
 	}
-	applied, flushed := g.peerMachine.ReplicaState()
+	applied, flushed := g.cfg.Machine.ReplicaState()
 	if !flushed || g.durable < g.installToken {
 		return StateUnflushed, applied
 	}
@@ -138,7 +138,7 @@ func (g *Group) takePollResponse(c *Control) {
 	}
 }
 
-// PollResult implements PeerHandle.
+// PollResult implements Handle.
 func (g *Group) PollResult(poll Poll) (peers []PeerProgress, final bool) {
 	waiting := false
 	g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {

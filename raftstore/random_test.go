@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftmem"
 )
 
 // TestRandom runs one group of three through lost, repeated and reordered messages, crashes to
@@ -101,7 +102,7 @@ func runRandom(t testing.TB, seed uint64, steps int, mutants *Mutants) (stats ra
 		watch(n)
 	}
 	for id := uint64(1); id <= 3; id++ {
-		n := &envNode{e: e, id: id, disk: NewMemDisk(), toy: &toy{conf: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}}
+		n := &envNode{e: e, id: id, disk: raftmem.NewDisk(), toy: &toy{conf: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}}
 		n.toy.durable.Index, n.toy.durable.Term = 5, 1
 		n.cfg = GroupConfig{ID: 7, Replica: raftid.ReplicaID(id), KeepEntries: -1, KeepForFollowers: -1, QuiesceTicks: 3, LazyCommit: seed%2 == 1, Peers: storeOfReplica, Mutants: mutants}
 		e.nodes[id] = n

@@ -52,16 +52,11 @@ func (s *Store) TrimLogs(ctx context.Context) error {
 	return nil
 }
 
-// sizedLog is a LogStore that knows the sizes of its entries without reading them.
-type sizedLog interface {
-	TailWithin(last, maxEntries, maxBytes uint64) uint64
-}
-
 // retained returns how many entries through index stay in the log for followers that are briefly away.
 func (g *Group) retained(index uint64) uint64 {
 	keep := uint64(max(g.cfg.KeepEntries, 0))
-	if log, ok := g.log.(sizedLog); ok && g.cfg.KeepBytes != nil {
-		return log.TailWithin(index, keep, g.cfg.KeepBytes())
+	if g.cfg.KeepBytes != nil {
+		return g.log.TailWithin(index, keep, g.cfg.KeepBytes())
 	}
 	return keep
 }

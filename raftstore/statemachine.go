@@ -58,6 +58,33 @@ type Handle interface {
 	Later(d Deferred)
 	// ConfState is the active configuration.
 	ConfState() *raftpb.ConfState
+
+	// For changes of the configuration:
+
+	// StoreOf returns the store of a replica.
+	StoreOf(raftid.ReplicaID) (raftid.StoreID, bool)
+	// ProposeConfChange is Propose for a configuration change. It also returns ErrDropped until the
+	// previous change has taken effect.
+	ProposeConfChange(ConfChange) (index uint64, err error)
+	// PollPeers asks all replicas for their state. Work is called when the result may have changed.
+	PollPeers() Poll
+	// PollResult returns the leader's view of all replicas, itself included. final says that there is
+	// nothing more to wait for. The poll must be of the current term.
+	PollResult(Poll) (peers []PeerProgress, final bool)
+
+	// For early cuts:
+
+	// VotersKeepUp reports whether this replica leads, a quorum has nearly all of its log, and the followers could commit
+	// without it and without a snapshot.
+	VotersKeepUp() bool
+	// Couple is for a region. What it has proposed in this turn shares a sync and a batch with the next turn of pd's
+	// group, which follows at once (Y8).
+	Couple()
+	// Summon gives these regions a turn each, and then pd one. Assembling is true until that one.
+	Summon([]raftid.GroupID)
+	Assembling() bool
+	// Notify passes a notice about a committed entry to the other replicas. It is not logged, and may be lost.
+	Notify(Notice)
 }
 
 // Deferred is what Handle.Later has run. It must not block.
@@ -75,7 +102,7 @@ type Update struct {
 	Role *Role
 	// Transferred says that this replica lost its leadership while it was transferring it.
 	Transferred bool
-	// Notice is the newest from a leader's EarlyHandle.Notify, or zero.
+	// Notice is the newest from a leader's Handle.Notify, or zero.
 	Notice Notice
 	// ReadStates answer Handle.ReadIndex.
 	ReadStates []raft.ReadState
@@ -108,6 +135,14 @@ type StateMachine interface {
 	Snapshot() (SnapshotSource, error)
 	// Receive opens a sink for an incoming snapshot. Called off the owner's goroutine.
 	Receive(meta SnapshotMeta) (SnapshotSink, error)
+	// Addresses returns the replicas of the applied configuration. Owner only.
+	Addresses() []Address
+	// ReplicaState returns the applied index, and whether the state would survive a crash without
+	// help from any other group's log. It is also called while the machine is parked.
+	ReplicaState() (applied uint64, flushed bool)
+	// NeedsCommit reports whether followers wait for the commit index, which suspends GroupConfig.LazyCommit. It is
+	// also called while the machine is parked.
+	NeedsCommit() bool
 }
 
 // SnapshotMeta is the raft position of a snapshot.

@@ -22,6 +22,9 @@ type Transport interface {
 	// SendRaft queues a batch for a store, those that are urgent before others. It never
 	// blocks; false means that the batch was dropped.
 	SendRaft(to raftid.StoreID, urgent bool, batch []byte) bool
+	// SendHeartbeats is SendRaft for heartbeats and votes. They do not wait behind entries, which on
+	// a narrow link would cause elections.
+	SendHeartbeats(to raftid.StoreID, batch []byte) bool
 	// SendSnapshot streams a snapshot and returns after the receiver took or refused it.
 	SendSnapshot(ctx context.Context, to raftid.StoreID, group raftid.GroupID, header []byte, src func(io.Writer) error) error
 	// HandleRaft, HandleSnapshot and OnDown register the receiver. A handler of batches is
@@ -31,25 +34,14 @@ type Transport interface {
 	HandleRaft(func(from raftid.StoreID, batch []byte))
 	HandleSnapshot(func(ctx context.Context, from raftid.StoreID, group raftid.GroupID, header []byte, r io.Reader) error)
 	OnDown(func(raftid.StoreID))
-}
-
-// liveness is optional for a Transport. Without it, groups stay awake while one of their stores is down.
-type liveness interface {
-	Alive(raftid.StoreID) bool
+	// OnUp registers a listener that is called after Alive has become true for a store.
 	OnUp(func(raftid.StoreID))
-}
-
-// heartbeatSender is optional for a Transport. With it, heartbeats and votes do not wait behind entries, which on a
-// narrow link would cause elections.
-type heartbeatSender interface {
-	SendHeartbeats(to raftid.StoreID, batch []byte) bool
-}
-
-// pathSource is optional for a Transport. Without it, a leader stays for as long as its heartbeats arrive (B17).
-type pathSource interface {
+	// Alive and Blocked are those of GroupConfig.
+	Alive(raftid.StoreID) bool
 	Blocked(to raftid.StoreID) bool
-	LocalUnfit() bool
+	// DropBacklogs discards batches that have long been queued. It is called when a leader steps down.
 	DropBacklogs()
+	Standings
 }
 
 // StoreConfig configures a Store. Zero numbers mean the defaults named.
@@ -113,8 +105,6 @@ type Store struct {
 		some   chan struct{} // of room for one
 	}
 
-	liveness        liveness        // nil if the transport has none
-	heartbeats      heartbeatSender // likewise
 	outRate, inRate *rate.Limiter
 
 	out struct {
@@ -185,7 +175,6 @@ func NewStore(cfg StoreConfig) *Store {
 	s.groups.byID = make(map[raftid.GroupID]*replica)
 	s.awake.some = make(chan struct{}, 1)
 	s.life.idle = sync.NewCond(&s.life.Mutex)
-	s.heartbeats, _ = cfg.Transport.(heartbeatSender)
 	s.queue.init()
 	s.convoy.held = *newOutbox(s)
 	for range cfg.Workers {
@@ -196,10 +185,7 @@ func NewStore(cfg StoreConfig) *Store {
 		t.HandleRaft(s.receive)
 		t.HandleSnapshot(s.receiveSnapshot)
 		t.OnDown(s.storeDown)
-	}
-	if l, ok := cfg.Transport.(liveness); ok {
-		s.liveness = l
-		l.OnUp(s.storeUp)
+		t.OnUp(s.storeUp)
 	}
 	return s
 }
@@ -217,16 +203,10 @@ func (s *Store) AddGroup(cfg GroupConfig) error {
 	if !r.urgent {
 		cfg.AcquireSnapshot, cfg.ReleaseSnapshot = func() bool { return s.acquireSnapshot(r.group) }, s.releaseSnapshot
 	}
-	if s.liveness != nil {
-		cfg.Alive = s.liveness.Alive
-	}
-	if standings, ok := s.cfg.Transport.(Standings); ok {
-		cfg.Standings = standings
-	}
-	if source, ok := s.cfg.Transport.(pathSource); ok {
-		cfg.Blocked, cfg.Unfit = source.Blocked, source.LocalUnfit
+	if t := s.cfg.Transport; t != nil {
+		cfg.Alive, cfg.Blocked, cfg.Standings = t.Alive, t.Blocked, t
 		cfg.SteppedDown = func(blocked bool) {
-			source.DropBacklogs()
+			t.DropBacklogs()
 			s.steppedDown(cfg.ID, blocked)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftmem"
 	"braid/raftstore/transport"
 	"braid/raftstore/wal"
 )
@@ -387,14 +388,14 @@ func TestIdleGroupsSleep(t *testing.T) {
 func TestFatal(t *testing.T) {
 	fatal := make(chan error, 1)
 	s := NewStore(StoreConfig{TickInterval: time.Millisecond, OnFatal: func(err error) { fatal <- err }})
-	disk := NewMemDisk()
+	disk := raftmem.NewDisk()
 	toy := &lockedToy{}
 	toy.onRole = func(r Role) {
 		if r.Leading {
 			panic("toy: damaged")
 		}
 	}
-	log := &flushingLog{MemLog: disk.Log(2)}
+	log := &flushingLog{Log: disk.Log(2)}
 	if err := s.AddGroup(GroupConfig{ID: 2, Replica: 1, ConfState: &raftpb.ConfState{Voters: []uint64{1}}, Log: log, Machine: toy}); err != nil {
 		t.Fatal(err)
 	}
@@ -428,7 +429,7 @@ func TestLater(t *testing.T) {
 	}
 	for i, toy := range []*lockedToy{second, first} {
 		g := raftid.GroupID(3 - i)
-		if err := s.AddGroup(GroupConfig{ID: g, Replica: 1, ConfState: &raftpb.ConfState{Voters: []uint64{1}}, Log: &flushingLog{MemLog: NewMemDisk().Log(g)}, Machine: toy}); err != nil {
+		if err := s.AddGroup(GroupConfig{ID: g, Replica: 1, ConfState: &raftpb.ConfState{Voters: []uint64{1}}, Log: &flushingLog{Log: raftmem.NewDisk().Log(g)}, Machine: toy}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -459,7 +460,7 @@ func TestAddGroupBesideTheLog(t *testing.T) {
 	for g := raftid.GroupID(2); g < 50; g++ {
 		var waited atomic.Bool
 		if err := s.AddGroup(GroupConfig{
-			ID: g, Replica: 1, ConfState: &raftpb.ConfState{Voters: []uint64{1}, Learners: []uint64{2}}, Applied: 5, AppliedTerm: 1, Log: laterLog{NewMemDisk().Log(g)}, Machine: &lockedToy{toy: toy{applied: wal.Position{Index: 5, Term: 1}}},
+			ID: g, Replica: 1, ConfState: &raftpb.ConfState{Voters: []uint64{1}, Learners: []uint64{2}}, Applied: 5, AppliedTerm: 1, Log: laterLog{raftmem.NewDisk().Log(g)}, Machine: &lockedToy{toy: toy{applied: wal.Position{Index: 5, Term: 1}}},
 			Peers: func(raftid.ReplicaID) (raftid.StoreID, bool) {
 				if !waited.Swap(true) {
 					// AddGroup asks, and the worker has its turn. That the worker waits for the mailbox cannot be
@@ -475,21 +476,21 @@ func TestAddGroupBesideTheLog(t *testing.T) {
 }
 
 // laterLog is durable a moment later, by another goroutine's doing.
-type laterLog struct{ *MemLog }
+type laterLog struct{ *raftmem.Log }
 
 func (l laterLog) Append(rec *wal.Record) {
 	done := rec.Done
 	rec.Done = func() { time.AfterFunc(time.Millisecond, done) }
-	l.MemLog.Append(rec)
-	l.disk.Flush(-1)
+	l.Log.Append(rec)
+	l.Flush(-1)
 }
 
 // flushingLog is durable at once.
-type flushingLog struct{ *MemLog }
+type flushingLog struct{ *raftmem.Log }
 
 func (l *flushingLog) Append(rec *wal.Record) {
-	l.MemLog.Append(rec)
-	l.disk.Flush(-1)
+	l.Log.Append(rec)
+	l.Flush(-1)
 }
 
 // BenchmarkStore: closed-loop proposals of 256 bytes on one store with one voter in each group,

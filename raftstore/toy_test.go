@@ -142,6 +142,10 @@ func (t *toy) Work(h Handle) bool {
 // Idle implements StateMachine.
 func (t *toy) Idle() bool { return !t.busy && len(t.queue) == 0 }
 
+func (t *toy) Addresses() []Address         { return nil }
+func (t *toy) ReplicaState() (uint64, bool) { return t.applied.Index, t.durable == t.applied }
+func (t *toy) NeedsCommit() bool            { return false }
+
 // persist makes the state durable.
 func (t *toy) persist(conf *raftpb.ConfState) {
 	t.durable, t.durableState, t.conf = t.applied, append([]string(nil), t.state...), conf

@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/raftstore/raftmem"
 	"braid/raftstore/raftwire"
 )
 
@@ -26,7 +27,7 @@ func TestRemoveWaitsForInstall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, m := NewStore(StoreConfig{}), &slowInstall{release: make(chan struct{})}
 		defer s.Close()
-		if err := s.AddGroup(GroupConfig{ID: 7, Replica: 2, Uninitialized: true, Log: NewMemLog(), Machine: m}); err != nil {
+		if err := s.AddGroup(GroupConfig{ID: 7, Replica: 2, Uninitialized: true, Log: raftmem.NewLog(), Machine: m}); err != nil {
 			t.Fatal(err)
 		}
 		for _, c := range []struct {

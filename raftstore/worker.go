@@ -106,7 +106,7 @@ func newOutbox(s *Store) *outbox { return &outbox{store: s, batches: make(map[de
 
 type destination struct {
 	store      raftid.StoreID
-	heartbeats bool // see heartbeatSender
+	heartbeats bool // see Transport.SendHeartbeats
 }
 
 // keepsLeader reports whether a message belongs to heartbeats or elections.
@@ -194,7 +194,7 @@ func (s *Store) turn(r *replica, box *outbox) {
 		r.release(false)
 		return
 	}
-	var deferred kicker
+	var deferred LogStore
 	if r.urgent {
 		deferred, in.Assembling = s.convoy.depart(box)
 	}
@@ -294,7 +294,7 @@ func (b *outbox) batch(r *replica, to raftid.ReplicaID, heartbeats bool) *outBat
 	if !ok || b.store.cfg.Transport == nil {
 		return nil
 	}
-	id := destination{store, heartbeats && b.store.heartbeats != nil}
+	id := destination{store, heartbeats}
 	batch := b.batches[id]
 	if batch == nil {
 		batch = new(outBatch)
@@ -321,7 +321,7 @@ func (b *outbox) flush() {
 func (b *outbox) send(to destination, batch *outBatch) {
 	b.store.stats.batches.Add(1)
 	if to.heartbeats {
-		b.store.heartbeats.SendHeartbeats(to.store, batch.b) // Raft repeats what is dropped, or lets a transfer time out
+		b.store.cfg.Transport.SendHeartbeats(to.store, batch.b) // Raft repeats what is dropped, or lets a transfer time out
 	} else if !b.store.cfg.Transport.SendRaft(to.store, batch.urgent, batch.b) {
 		for _, u := range batch.apps {
 			u.r.post(func(m *mail) {

@@ -20,7 +20,7 @@ func (s *twoStreams) SendHeartbeats(raftid.StoreID, []byte) bool { s.heartbeats+
 // The heartbeat tells the target that it was promoted. If the transfer arrived first, it would be ignored (G6).
 func TestTransferTravelsWithItsHeartbeat(t *testing.T) {
 	net := new(twoStreams)
-	box := newOutbox(&Store{cfg: StoreConfig{Transport: net}, heartbeats: net})
+	box := newOutbox(&Store{cfg: StoreConfig{Transport: net}})
 	to := new(uint64(2))
 	box.add(&replica{id: 7, group: &Group{cfg: GroupConfig{Peers: storeOfReplica}}}, &Output{Messages: []*raftpb.Message{
 		{Type: raftpb.MsgHeartbeat.Enum(), To: to}, {Type: raftpb.MsgTimeoutNow.Enum(), To: to},

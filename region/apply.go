@@ -290,7 +290,7 @@ func (a *applier) resolveCreate(f *regionpb.Effect) (mvcc.Revision, error) {
 	if c, ok := a.creates[string(f.Key)]; ok {
 		return c, nil
 	}
-	v, ok, err := mvcc.Head(a.cfg.Engine, f.Key, mvcc.Latest)
+	v, ok, err := a.cfg.Engine.Head(f.Key, mvcc.Latest)
 	if err != nil {
 		return 0, fmt.Errorf("resolving a create revision: %w", err)
 	}

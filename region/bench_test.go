@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 )
@@ -42,6 +43,8 @@ func (nullBatch) Put(*mvcc.Version) error                { return nil }
 func (nullBatch) Detach(int64, []byte) error             { return nil }
 func (nullBatch) SetRecord(mvcc.RecordKey, []byte) error { return nil }
 func (nullBatch) SetPosition(uint64, []byte) error       { return nil }
+func (nullBatch) AddKeys(int64)                          {}
+func (nullBatch) DeletePosition(uint64) error            { return nil }
 func (nullBatch) Commit() error                          { return nil }
 func (nullBatch) Close() error                           { return nil }
 
@@ -88,12 +91,12 @@ func BenchmarkEvaluateAndEncode(b *testing.B) {
 }
 
 // BenchmarkApply: entries of 64 puts of 256 bytes, one item each, applied by a follower to
-// mvcc.MemStore, and to an engine that costs nothing. One operation is one put.
+// mvccmem.Store, and to an engine that costs nothing. One operation is one put.
 func BenchmarkApply(b *testing.B) {
 	for _, engine := range []struct {
 		name  string
 		store mvcc.Store
-	}{{"engine=null", nullStore{}}, {"engine=memstore", mvcc.NewMemStore()}} {
+	}{{"engine=null", nullStore{}}, {"engine=memstore", mvccmem.New()}} {
 		b.Run(engine.name, func(b *testing.B) {
 			const batch = 64
 			puts := benchPuts(10_000)

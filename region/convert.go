@@ -3,7 +3,6 @@ package region
 import (
 	"fmt"
 
-	"braid/raftstore"
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
@@ -83,5 +82,3 @@ func (a *applier) applyMeta(info *entryInfo, data []byte, p *proposal) error {
 	}
 	return nil
 }
-
-var _ raftstore.CommitMachine = (*Replica)(nil)

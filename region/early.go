@@ -37,27 +37,25 @@ func (ld *leader) coupleEarly(h raftstore.Handle) bool {
 			return false
 		}
 	}
-	group, ok := ld.earlyHandle(h)
-	if !ok {
+	if !ld.failsWithPD(h) {
 		return false
 	}
-	group.Couple()
+	h.Couple()
 	// The other participants get their prepares at the same moment, and can share the sync (Y8).
 	if participants := list[len(list)-1].participants; len(participants) <= earlyEntriesMax {
-		group.Summon(slices.DeleteFunc(slices.Clone(participants), func(id pdpb.RegionID) bool { return id == ld.id }))
+		h.Summon(slices.DeleteFunc(slices.Clone(participants), func(id pdpb.RegionID) bool { return id == ld.id }))
 	}
 	return true
 }
 
-// earlyHandle returns false unless this region fails only together with pd: it has the same leader and voters, and
-// those keep up (Y1).
-func (ld *leader) earlyHandle(h raftstore.Handle) (raftstore.EarlyHandle, bool) {
-	group, ok := h.(raftstore.EarlyHandle)
-	if !ok || ld.cfg.Early == nil || ld.log.OrdersItself() {
-		return nil, false
+// failsWithPD reports whether this region fails only together with pd: it has the same leader and voters, and those keep
+// up (Y1).
+func (ld *leader) failsWithPD(h raftstore.Handle) bool {
+	if ld.cfg.Early == nil || ld.log.OrdersItself() {
+		return false
 	}
 	pd := ld.cfg.Early.EarlyGroup()
-	return group, pd != nil && pd.SameVoters(&ld.pos().Descriptor) && group.VotersKeepUp()
+	return pd != nil && pd.SameVoters(&ld.pos().Descriptor) && h.VotersKeepUp()
 }
 
 // awaitsCut reports whether the queue waits for the cut in flight. Its writes need the next cut anyway. Proposed now,
@@ -72,8 +70,7 @@ func (ld *leader) awaitsCut(h raftstore.Handle) bool {
 			return false
 		}
 	}
-	_, ok := ld.earlyHandle(h)
-	return ok && ld.cfg.Early.AwaitCut(ld.id)
+	return ld.failsWithPD(h) && ld.cfg.Early.AwaitCut(ld.id)
 }
 
 // offerEarly offers pd the entries that coupleEarly has chosen, now that they are appended.
@@ -154,7 +151,7 @@ func (l *committedLog) fate(e pdpb.EntryID) pdpb.Fate {
 	return pdpb.FateUnknown
 }
 
-// Fate implements order.FateSource.
+// Fate implements order.ReportSource.
 func (m *mailbox) Fate(e pdpb.EntryID) pdpb.Fate {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -54,7 +54,7 @@ const (
 // second can refuse, so nothing is ever half executed. Whatever a step reads counts against left;
 // a run for which that is not enough is given up, and what it wrote must be rolled back.
 type evaluator struct {
-	r    mvcc.Reader
+	r    mvcc.CountingReader
 	ov   *overlay
 	span mvcc.Span // the region's
 	// v is the revision through which the replica is resolved. Every revision that is not known yet will be above it (E4).
@@ -78,7 +78,7 @@ type evaluator struct {
 }
 
 // begin sets what the next runs read.
-func (e *evaluator) begin(r mvcc.Reader, ov *overlay, span mvcc.Span, v, floor mvcc.Revision) {
+func (e *evaluator) begin(r mvcc.CountingReader, ov *overlay, span mvcc.Span, v, floor mvcc.Revision) {
 	e.r, e.ov, e.span, e.v, e.floor, e.err = r, ov, span, v, floor, nil
 	e.leases.missing, e.leases.tokens = false, nil
 }
@@ -320,7 +320,7 @@ func (e *evaluator) each(key, end []byte, at mvcc.Revision, keysOnly bool, fn fu
 		}
 		read := mvcc.Reader.Get
 		if keysOnly {
-			read = mvcc.Head
+			read = mvcc.Reader.Head
 		}
 		v, ok, err := read(e.r, key, at)
 		if err != nil {

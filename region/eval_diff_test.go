@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 )
@@ -291,7 +292,7 @@ func runDifferential(t *testing.T, seed uint64, gaps bool) (deferred uint64) {
 }
 
 // dump prints every version of user keys that a store holds.
-func dump(s *mvcc.MemStore) string {
+func dump(s *mvccmem.Store) string {
 	out := ""
 	for k := 'b'; k < 'h'; k++ {
 		at := mvcc.Latest

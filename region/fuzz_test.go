@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"testing"
 
-	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // FuzzSnapshotHeader checks that a Raft snapshot is accepted or refused alike however it is chunked.
 func FuzzSnapshotHeader(f *testing.F) {
 	h := newHost(1, testDesc, nil)
-	h.cfg.Snapshots = memSnapshots{h, new([]*mvcc.MemSpan)}
+	h.cfg.Snapshots = memSnapshots{h, new([]*mvccmem.SpanState)}
 	h.start(testDesc.ID)
 	src, err := h.r.Snapshot()
 	must(err)

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
@@ -56,6 +57,13 @@ func (f *fakeLog) PollPeers() raftstore.Poll { return raftstore.Poll{} }
 func (f *fakeLog) ProposeConfChange(raftstore.ConfChange) (uint64, error) {
 	panic("tests of configuration changes run real groups")
 }
+
+// No test with a fakeLog has a pd that takes early parts.
+func (f *fakeLog) VotersKeepUp() bool      { return false }
+func (f *fakeLog) Couple()                 {}
+func (f *fakeLog) Summon([]raftid.GroupID) {}
+func (f *fakeLog) Assembling() bool        { return false }
+func (f *fakeLog) Notify(raftstore.Notice) {}
 
 func (f *fakeLog) PollResult(raftstore.Poll) (peers []raftstore.PeerProgress, final bool) {
 	for _, p := range testDesc.Peers {
@@ -196,7 +204,7 @@ func (s *fakeStream) WaitMark(ctx context.Context, _ pdpb.RegionID, cut pdpb.Cut
 type host struct {
 	id     raftid.ReplicaID
 	log    *fakeLog
-	store  *mvcc.MemStore
+	store  *mvccmem.Store
 	stream *fakeStream
 	r      *Replica
 	cfg    Config
@@ -218,7 +226,7 @@ var testDesc = pdpb.Descriptor{
 
 func newHost(id raftid.ReplicaID, desc pdpb.Descriptor, change func(*Config)) *host {
 	h := &host{id: id, log: &fakeLog{first: desc.StartIndex + 1, firstTerm: desc.StartTerm, committed: desc.StartIndex},
-		store: mvcc.NewMemStore()}
+		store: mvccmem.New()}
 	p := InitialPosition(desc, 1)
 	b := h.store.NewBatch()
 	must(b.SetPosition(uint64(desc.ID), p.Append(nil)))

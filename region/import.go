@@ -71,9 +71,7 @@ func (a *applier) applyImport(batch mvcc.Batch, m *regionpb.Import, base mvcc.Re
 		}
 		a.recent.forget(v.Key)
 		if miscount := v.Miscount(v.WasLive); miscount != 0 {
-			if counter, ok := batch.(mvcc.KeyCounter); ok {
-				counter.AddKeys(miscount)
-			}
+			batch.AddKeys(miscount)
 			a.counts.Invalidate(mvcc.Key(v.Key), v.Mod)
 		} else {
 			a.counts.Apply(&v.Version)

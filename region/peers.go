@@ -21,8 +21,6 @@ import (
 //
 // A region has at most one split or configuration change that is proposed and not applied (G2).
 
-var _ raftstore.PeerMachine = (*Replica)(nil)
-
 // ChangePeers asks the leader for one configuration change. done is called once and must not block:
 // with nil when the change is applied here, else with an error of package reconfig or of
 // pdpb.Descriptor.Change. A freeze succeeds as soon as it is proposed. Any goroutine.
@@ -38,12 +36,12 @@ func (r *Replica) ChangePeers(c pdpb.PeerChange, done func(error)) {
 // must not block; with false if this replica does not lead. Any goroutine.
 func (r *Replica) ReportPeers(done func(pdpb.GroupReport, bool)) { r.peers.Report(done) }
 
-// Addresses implements raftstore.PeerMachine.
+// Addresses implements raftstore.StateMachine.
 func (r *Replica) Addresses() []raftstore.Address {
 	return reconfig.Addresses(&r.applier.position().Descriptor)
 }
 
-// ReplicaState implements raftstore.PeerMachine. Until a split is flushed, the child's state exists
+// ReplicaState implements raftstore.StateMachine. Until a split is flushed, the child's state exists
 // only in the parent's log, which goes when the parent moves away (G2). The caller waits for that
 // flush, so it is requested here.
 func (r *Replica) ReplicaState() (applied uint64, flushed bool) {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
@@ -27,7 +28,7 @@ type peersHarness struct {
 
 func newPeersHarness(m Mutants) *peersHarness {
 	h := newHost(1, testDesc, nil)
-	h.cfg.Mutants, h.cfg.Flush, h.cfg.Snapshots = m, func() {}, memSnapshots{h, new([]*mvcc.MemSpan)}
+	h.cfg.Mutants, h.cfg.Flush, h.cfg.Snapshots = m, func() {}, memSnapshots{h, new([]*mvccmem.SpanState)}
 	h.start(testDesc.ID)
 	h.lead(6)
 	h.commit(h.log.LastIndex())

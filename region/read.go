@@ -174,7 +174,7 @@ func (r *reader) readKeys(req *regionpb.ReadRequest, rev mvcc.Revision, bytesMax
 		}
 	}
 	s := &keysScan{req: req, bytesMax: bytesMax, keysMax: r.lim.ReadKeysMax}
-	if err := mvcc.GetEach(r.cfg.Engine, req.Keys, rev, !req.KeysOnly && !req.NoValues, s.visit); err != nil {
+	if err := r.cfg.Engine.GetEach(req.Keys, rev, !req.KeysOnly && !req.NoValues, s.visit); err != nil {
 		return nil, fmt.Errorf("region %d: reading a key: %w", r.id, err)
 	}
 	s.resp.KVs = s.page.kvs

@@ -177,7 +177,7 @@ func (r *reader) attachedAt(lease int64, span mvcc.Span, rev mvcc.Revision, byte
 		return ok
 	})
 	for _, k := range changed {
-		v, ok, err := mvcc.Head(r.cfg.Engine, k, rev)
+		v, ok, err := r.cfg.Engine.Head(k, rev)
 		if err != nil {
 			return nil, nil, err
 		}

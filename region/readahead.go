@@ -180,7 +180,7 @@ func readNewest(r mvcc.Reader, key []byte, value bool) (v mvcc.Version, err erro
 	if value {
 		v, found, err = r.Get(key, mvcc.Latest)
 	} else {
-		v, found, err = mvcc.Head(r, key, mvcc.Latest)
+		v, found, err = r.Head(key, mvcc.Latest)
 	}
 	if !found {
 		return mvcc.Version{}, err

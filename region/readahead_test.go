@@ -34,6 +34,11 @@ func (h *aheadHost) Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error
 	return h.Store.Get(key, at)
 }
 
+func (h *aheadHost) Head(key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
+	h.reads++
+	return h.Store.Head(key, at)
+}
+
 func (h *aheadHost) NewBatch() mvcc.Batch { return hookedBatch{h.Store.NewBatch(), h} }
 
 type hookedBatch struct {

@@ -245,7 +245,7 @@ func (r *reader) forget(woken chan struct{}) {
 	}
 }
 
-// NeedsCommit implements raftstore.CommitMachine: until pd orders, only Raft tells followers what to apply.
+// NeedsCommit implements raftstore.StateMachine: until pd orders, only Raft tells followers what to apply.
 func (r *reader) NeedsCommit() bool { return r.needsCommit.Load() }
 
 func (r *reader) status() appliedStatus {

@@ -7,15 +7,16 @@ import (
 	"testing"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/raftstore"
 	"braid/region/regionpb"
 )
 
-// memSnapshots is a SnapshotBackend over mvcc.MemStore: what it streams is a token for the
+// memSnapshots is a SnapshotBackend over mvccmem.Store: what it streams is a token for the
 // pinned span.
 type memSnapshots struct {
 	h     *host
-	spans *[]*mvcc.MemSpan
+	spans *[]*mvccmem.SpanState
 }
 
 func (m memSnapshots) Pin() (PinnedState, error) {
@@ -29,7 +30,7 @@ func (m memSnapshots) Import(group uint64, _ mvcc.Span) (StateImport, error) {
 
 type memPinned struct {
 	m    memSnapshots
-	data *mvcc.MemSpan
+	data *mvccmem.SpanState
 	pos  []byte
 }
 
@@ -89,7 +90,7 @@ func (o oneByOne) Write(b []byte) (int, error) {
 // count it notices that it cannot (O3).
 func TestSnapshotCarriesThePosition(t *testing.T) {
 	for _, mutant := range []bool{false, true} {
-		var spans []*mvcc.MemSpan
+		var spans []*mvccmem.SpanState
 		var a, b *host
 		a = newHost(1, testDesc, nil)
 		a.cfg.Snapshots, a.cfg.Mutants.SnapNoCum = memSnapshots{a, &spans}, mutant
@@ -151,7 +152,7 @@ func TestSnapshotCarriesThePosition(t *testing.T) {
 // TestSnapshotBehindTheItems: a snapshot that reaches further in the log and less far in the order
 // would take back what readers and watchers were given, whenever that turns out (I4, I7).
 func TestSnapshotBehindTheItems(t *testing.T) {
-	var spans []*mvcc.MemSpan
+	var spans []*mvccmem.SpanState
 	a, b := newHost(1, testDesc, nil), newHost(2, testDesc, nil)
 	for _, h := range []*host{a, b} {
 		h.cfg.Snapshots = memSnapshots{h, &spans}
@@ -184,7 +185,7 @@ func TestSnapshotBehindTheItems(t *testing.T) {
 // TestSnapshotFloorBeforeItsState: versions that the sender has removed are gone for readers once
 // the state is exchanged, before the owner adopts the position (C1).
 func TestSnapshotFloorBeforeItsState(t *testing.T) {
-	var spans []*mvcc.MemSpan
+	var spans []*mvccmem.SpanState
 	a, b := newHost(1, testDesc, nil), newHost(2, testDesc, nil)
 	for _, h := range []*host{a, b} {
 		h.cfg.Snapshots = memSnapshots{h, &spans}

@@ -138,7 +138,7 @@ func (b *batch) putVersion(v *mvcc.Version) error {
 	return op.Finish()
 }
 
-// AddKeys implements mvcc.KeyCounter.
+// AddKeys implements mvcc.Batch.
 func (b *batch) AddKeys(n int64) {
 	b.delta.keys += n
 	b.miscounts = true
@@ -159,7 +159,7 @@ func (b *batch) SetPosition(group uint64, position []byte) error {
 	return nil
 }
 
-// DeletePosition implements mvcc.PositionDeleter.
+// DeletePosition implements mvcc.Batch.
 func (b *batch) DeletePosition(group uint64) error {
 	if b.done {
 		return mvcc.ErrBatchDone

@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // contractHistory is in the order of its events. Its keys are neighbours, so that spans of one key lie between them.
@@ -22,7 +23,7 @@ var contractHistory = []mvcc.Version{
 	{Key: []byte("z"), Mod: 7},
 }
 
-// The simulator and many unit tests run on MemStore, so they prove something only where the engine behaves alike.
+// The simulator and many unit tests run on mvccmem.Store, so they prove something only where the engine behaves alike.
 func TestReaderContract(t *testing.T) {
 	write := func(t *testing.T, s mvcc.Store) {
 		for i := range contractHistory {
@@ -31,7 +32,7 @@ func TestReaderContract(t *testing.T) {
 		}
 	}
 	t.Run("memory", func(t *testing.T) {
-		s := mvcc.NewMemStore()
+		s := mvccmem.New()
 		write(t, s)
 		checkReaderContract(t, s)
 	})
@@ -130,7 +131,7 @@ func checkPointReads(t *testing.T, r mvcc.Reader, span mvcc.Span, at mvcc.Revisi
 	if err != nil || found != (len(heads) > 0) || found && got.String() != heads[0].String() {
 		t.Fatalf("get of %q at %d: got %v, %t, %v; want %v", key, at, &got, found, err, heads)
 	}
-	got, found, err = mvcc.Head(r, key, at)
+	got, found, err = r.Head(key, at)
 	if err != nil || found != (len(heads) > 0) || found && got.String() != promised(heads[0], mvcc.ScanOptions{KeysOnly: true}) {
 		t.Fatalf("head of %q at %d: got %v, %t, %v; want %v", key, at, &got, found, err, heads)
 	}

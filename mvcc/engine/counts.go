@@ -39,9 +39,7 @@ var (
 // Counts returns the stored counts. They are built and divided only while the caller maintains them.
 func (e *Engine) Counts() *storedcount.Table { return e.counts }
 
-var _ mvcc.StoredCounter = (*Engine)(nil)
-
-// StoredCount implements mvcc.StoredCounter.
+// StoredCount implements mvcc.CountingReader.
 func (e *Engine) StoredCount(span mvcc.Span, rev mvcc.Revision) (mvcc.KeyCount, []byte, bool) {
 	return e.counts.StoredCount(span, rev)
 }

@@ -141,7 +141,7 @@ func TestVersionsWithoutPredecessorsMakeTheirBucketUnknown(t *testing.T) {
 	v := mvcc.Version{Key: []byte("k050-"), Mod: 200, Create: 5, Version: 7}
 	b := e.NewBatch()
 	succeeds(t, b.Put(&v))
-	b.(mvcc.KeyCounter).AddKeys(v.Miscount(false))
+	b.AddKeys(v.Miscount(false))
 	succeed(t, b.Commit(), b.Close())
 	wantUnknown(t, e, "after a sparse import", 3)
 	commitVersions(t, e, created("k010", 12))

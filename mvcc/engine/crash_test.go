@@ -11,13 +11,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // states remembers what a group may look like at every position, as dumped text. A collection
 // does not move the position, so there may be several.
 type states map[uint64]map[string][]string
 
-func (s states) note(t testing.TB, m *mvcc.MemStore, group uint64) {
+func (s states) note(t testing.TB, m *mvccmem.Store, group uint64) {
 	if s[group] == nil {
 		s[group] = map[string][]string{"": {""}}
 	}
@@ -64,7 +65,7 @@ func TestCrash(t *testing.T) {
 func crashLives(t *testing.T, seed uint64) (lost, kept int) {
 	h := newHistory(seed)
 	fs := vfs.NewCrashableMem()
-	m := mvcc.NewMemStore()
+	m := mvccmem.New()
 	known := states{}
 	for g := uint64(1); g <= 4; g++ {
 		known.note(t, m, g)
@@ -159,8 +160,8 @@ func crashLives(t *testing.T, seed uint64) (lost, kept int) {
 }
 
 // rebuild makes a model and a history from what a recovered engine holds.
-func rebuild(t *testing.T, e *Engine, h, base *history) (*mvcc.MemStore, *history) {
-	m := mvcc.NewMemStore()
+func rebuild(t *testing.T, e *Engine, h, base *history) (*mvccmem.Store, *history) {
+	m := mvccmem.New()
 	n := base.clone()
 	n.rng, n.rev = h.rng, h.rev
 	b := m.NewBatch()

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // TestDifferential drives the engine and the model through the same random history of batches,
@@ -20,7 +21,7 @@ func TestDifferential(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			w := &world{t: t, h: newHistory(seed), fs: vfs.NewMem(), m: mvcc.NewMemStore(), old: true}
+			w := &world{t: t, h: newHistory(seed), fs: vfs.NewMem(), m: mvccmem.New(), old: true}
 			w.e = openMem(t, w.fs)
 			for range steps {
 				w.step()
@@ -40,7 +41,7 @@ type world struct {
 	h     *history
 	fs    vfs.FS
 	e     *Engine
-	m     *mvcc.MemStore
+	m     *mvccmem.Store
 	floor [5]mvcc.Revision // per group
 	old   bool             // writes are in format 2
 
@@ -178,7 +179,7 @@ func stage(t testing.TB, e *Engine, group uint64, stream []byte) *Import {
 }
 
 func TestAddKeysMatchesModel(t *testing.T) {
-	e, m := openMem(t, vfs.NewMem()), mvcc.NewMemStore()
+	e, m := openMem(t, vfs.NewMem()), mvccmem.New()
 	defer e.Close()
 	for _, c := range []struct {
 		name    string
@@ -195,7 +196,7 @@ func TestAddKeysMatchesModel(t *testing.T) {
 		for _, s := range []mvcc.Store{e, m} {
 			b := s.NewBatch()
 			succeed(t, b.Put(&c.v))
-			b.(mvcc.KeyCounter).AddKeys(c.v.Miscount(c.wasLive))
+			b.AddKeys(c.v.Miscount(c.wasLive))
 			succeed(t, b.Commit(), b.Close())
 		}
 		if e.LiveKeys() != c.want || m.LiveKeys() != c.want {

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // TestGCCutShort stops a collection after each of its chunks and crashes there: reads at or above
@@ -23,7 +24,7 @@ func cutGCShort(t *testing.T, from mvcc.Revision) {
 	h := newHistory(11)
 	fs := vfs.NewCrashableMem()
 	e := openMem(t, fs)
-	m := mvcc.NewMemStore()
+	m := mvccmem.New()
 	for i := range 150 {
 		events, position := h.batch(1)
 		commit(t, writerOf(e, i < 75), 1, events, position)
@@ -90,7 +91,7 @@ func cutGCShort(t *testing.T, from mvcc.Revision) {
 // TestGCRanges compares ranges with gaps, different progress and different floors against the model.
 func TestGCRanges(t *testing.T) {
 	const groups = 5
-	h, e, m := newHistory(3), openMem(t, vfs.NewMem()), mvcc.NewMemStore()
+	h, e, m := newHistory(3), openMem(t, vfs.NewMem()), mvccmem.New()
 	defer e.Close()
 	var through [groups + 1]mvcc.Revision
 	pace := func() error { return nil }

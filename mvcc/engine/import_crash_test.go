@@ -19,6 +19,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // crashingFS takes a crash image before every operation that changes files, while armed.
@@ -70,7 +71,7 @@ func TestInstallCrash(t *testing.T) {
 func installCrash(t *testing.T, seed uint64, overlap bool) {
 	const moved, other = 1, 2
 	h := newHistory(seed)
-	source, m := openMem(t, vfs.NewMem()), mvcc.NewMemStore()
+	source, m := openMem(t, vfs.NewMem()), mvccmem.New()
 	defer source.Close()
 	fs := newCrashingFS(seed)
 	e := openMem(t, fs)

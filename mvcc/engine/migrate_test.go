@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // formats counts the stored versions of each format.
@@ -151,7 +152,7 @@ func TestRewritesAcrossTheUpgrade(t *testing.T) {
 	for name, writes := range map[string][]mvcc.Version{"twice": {first, deleted, put}, "repeated": {first, put, put}} {
 		for upgradeAt := range len(writes) {
 			t.Run(fmt.Sprint(name, upgradeAt), func(t *testing.T) {
-				e, m := openMem(t, vfs.NewMem()), mvcc.NewMemStore()
+				e, m := openMem(t, vfs.NewMem()), mvccmem.New()
 				defer func() { succeeds(t, e.Close()) }()
 				for i, v := range writes {
 					commit(t, writerOf(e, i < upgradeAt), 1, []mvcc.Version{v}, []byte{1})
@@ -230,7 +231,7 @@ func TestMigrationBesideOtherWriters(t *testing.T) {
 		seeds = 3
 	}
 	for seed := range seeds {
-		w := &world{t: t, h: newHistory(seed), fs: vfs.NewMem(), m: mvcc.NewMemStore()}
+		w := &world{t: t, h: newHistory(seed), fs: vfs.NewMem(), m: mvccmem.New()}
 		w.e = openMem(t, w.fs)
 		fill(t, w.h, 200, format2{w.e}, w.m)
 		var wg sync.WaitGroup
@@ -295,7 +296,7 @@ func TestMetadataNeedsNoBlob(t *testing.T) {
 		}
 	}
 	want.Value = nil
-	got, _, err := mvcc.Head(e, key, mvcc.Latest)
+	got, _, err := e.Head(key, mvcc.Latest)
 	unread("a head", err)
 	compare(t, got.String(), want.String())
 	for _, span := range []mvcc.Span{{}, mvcc.Key(key)} {

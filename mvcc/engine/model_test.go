@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // history makes valid versions: it knows each key's newest one. Keys of a group share a first
@@ -214,9 +215,6 @@ func dump(t testing.TB, r mvcc.Reader, span mvcc.Span, ats ...mvcc.Revision) str
 	return string(out)
 }
 
-// plainReader hides a reader's optional methods.
-type plainReader struct{ mvcc.Reader }
-
 type eventPager interface {
 	EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error)
 }
@@ -252,7 +250,7 @@ func liveKeys(t testing.TB, e *Engine) (n int64) {
 }
 
 // checkEqual compares the engine with the model: everything readable, positions and sizes.
-func checkEqual(t testing.TB, e *Engine, m *mvcc.MemStore, h *history) {
+func checkEqual(t testing.TB, e *Engine, m *mvccmem.Store, h *history) {
 	t.Helper()
 	ats := []mvcc.Revision{mvcc.Latest, 0, 1}
 	for range 3 {
@@ -269,12 +267,10 @@ func checkEqual(t testing.TB, e *Engine, m *mvcc.MemStore, h *history) {
 		if err != nil || ok != wok || (ok && v.String() != w.String()) {
 			t.Fatalf("get %q at %d: %v %v %v, model %v %v", k, at, &v, ok, err, &w, wok)
 		}
-		for _, r := range []mvcc.Reader{m, plainReader{m}} {
-			v, ok, err = e.Head(k, at)
-			w, wok, modelErr := mvcc.Head(r, k, at)
-			if err != nil || modelErr != nil || ok != wok || v.Value != nil || w.Value != nil || v.String() != w.String() {
-				t.Fatalf("head of %q at %d: %v %v %v, %T %v %v %v", k, at, &v, ok, err, r, &w, wok, modelErr)
-			}
+		v, ok, err = e.Head(k, at)
+		w, wok, modelErr := m.Head(k, at)
+		if err != nil || modelErr != nil || ok != wok || v.Value != nil || w.Value != nil || v.String() != w.String() {
+			t.Fatalf("head of %q at %d: %v %v %v, model %v %v %v", k, at, &v, ok, err, &w, wok, modelErr)
 		}
 	}
 	keys := [][]byte{one.Start, one.Start}
@@ -312,7 +308,7 @@ func checkEqual(t testing.TB, e *Engine, m *mvcc.MemStore, h *history) {
 func dumpEach(t testing.TB, r mvcc.Reader, keys [][]byte, at mvcc.Revision, values bool, limit int) string {
 	t.Helper()
 	var lines []string
-	err := mvcc.GetEach(r, keys, at, values, func(l mvcc.Lookup) bool {
+	err := r.GetEach(keys, at, values, func(l mvcc.Lookup) bool {
 		lines = append(lines, fmt.Sprint(l.Version))
 		return len(lines) < limit
 	})

@@ -92,9 +92,7 @@ func (r reader) Get(key []byte, at mvcc.Revision) (v mvcc.Version, found bool, e
 	return v, found, nil
 }
 
-var _ mvcc.HeadReader = reader{}
-
-// Head implements mvcc.HeadReader.
+// Head implements mvcc.Reader.
 func (r reader) Head(key []byte, at mvcc.Revision) (v mvcc.Version, found bool, err error) {
 	b := getBuf()
 	defer b.release()
@@ -127,7 +125,7 @@ func (r reader) seek(it *pebble.Iterator, b *readBuf, key []byte, at mvcc.Revisi
 	return err == nil, err
 }
 
-// GetEach implements mvcc.EachReader with one iterator, which keeps its tables open from one key to the next.
+// GetEach implements mvcc.Reader with one iterator, which keeps its tables open from one key to the next.
 func (r reader) GetEach(keys [][]byte, at mvcc.Revision, values bool, fn func(mvcc.Lookup) bool) error {
 	b := getBuf()
 	defer b.release()

@@ -67,7 +67,7 @@ func New(store Store, bucketKeys int64, records []Record) *Table {
 // sumBucketsMax bounds how long a count keeps batches from committing.
 const sumBucketsMax = 1024
 
-// StoredCount implements mvcc.StoredCounter.
+// StoredCount is that of mvcc.CountingReader.
 func (t *Table) StoredCount(span mvcc.Span, rev mvcc.Revision) (sum mvcc.KeyCount, end []byte, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -10,11 +10,12 @@ import (
 	"testing"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // store keeps its table's records as records of the system space.
 type store struct {
-	*mvcc.MemStore
+	*mvccmem.Store
 	t       *testing.T
 	size    int64
 	table   *Table
@@ -26,7 +27,7 @@ type store struct {
 const recordKind mvcc.RecordKind = 'C'
 
 func newStore(t *testing.T, size int64) *store {
-	s := &store{MemStore: mvcc.NewMemStore(), t: t, size: size}
+	s := &store{Store: mvccmem.New(), t: t, size: size}
 	s.crash()
 	return s
 }
@@ -39,7 +40,7 @@ func (s *store) must(err error) {
 }
 
 func (s *store) crash() {
-	s.MemStore = s.Crash()
+	s.Store = s.Crash()
 	var records []Record
 	s.must(s.Records(recordKind, mvcc.Span{}, func(k mvcc.RecordKey, value []byte) bool {
 		records = append(records, Record{k.At, value})
@@ -139,7 +140,7 @@ func (s *store) check(span mvcc.Span, rev mvcc.Revision) (unknown int64) {
 }
 
 // install replaces a span by a snapshot of from.
-func (s *store) install(from *mvcc.MemStore, span mvcc.Span, then func()) {
+func (s *store) install(from *mvccmem.Store, span mvcc.Span, then func()) {
 	data, _ := from.ExportSpan(0, span)
 	built := s.table.NewBuilder(span)
 	for v := range data.All() {
@@ -184,9 +185,9 @@ func TestRandomHistories(t *testing.T) {
 			case p < 91:
 				s.install(older, span(), func() {})
 			case p < 92: // the process ends between the data and its counts
-				var durable *mvcc.MemStore
+				var durable *mvccmem.Store
 				s.install(older, span(), func() { durable = s.Crash() })
-				s.MemStore, job = durable, nil
+				s.Store, job = durable, nil
 				s.crash()
 			case p < 94:
 				to := mvcc.Revision(s.rev.Load() - rng.Int64N(10))

@@ -40,6 +40,8 @@ type ReportSource interface {
 	Leading() bool
 	// Wanted is the first item that the replica neither has applied nor holds.
 	Wanted() uint64
+	// Fate tells what became of an entry of its log (Y6).
+	Fate(pdpb.EntryID) pdpb.Fate
 }
 
 // ClientConfig is what a Client needs.

@@ -6,17 +6,12 @@ import (
 	"braid/pd/pdpb"
 )
 
-// FateSource is a ReportSource that can tell what became of an entry of its log (Y6). Any goroutine.
-type FateSource interface {
-	Fate(pdpb.EntryID) pdpb.Fate
-}
-
 // Fates returns what the local replicas know about each entry.
 func (c *Client) Fates(entries []pdpb.EntryID) []pdpb.Fate {
 	fates := make([]pdpb.Fate, len(entries))
 	for i, e := range entries {
 		c.mu.RLock()
-		source, ok := c.sources[e.Region].(FateSource)
+		source, ok := c.sources[e.Region]
 		c.mu.RUnlock()
 		if ok {
 			fates[i] = source.Fate(e)

@@ -20,6 +20,7 @@ type deliveredAt struct {
 }
 
 func (d *deliveredAt) BuildReport() (pdpb.Report, bool) { return pdpb.Report{}, false }
+func (d *deliveredAt) Fate(pdpb.EntryID) pdpb.Fate      { return pdpb.FateUnknown }
 func (d *deliveredAt) Leading() bool                    { return false }
 func (d *deliveredAt) Wanted() uint64                   { return 1 }
 func (d *deliveredAt) Deliver([]pdpb.Item) {

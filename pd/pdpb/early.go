@@ -5,9 +5,6 @@ import (
 	"fmt"
 )
 
-// LevelEarlyCuts adds early cuts, their drop records and notices, and the call that asks for the fate of entries.
-const LevelEarlyCuts = LevelMetadata
-
 // EntryID names one entry of a region's log.
 type EntryID struct {
 	Region      RegionID

@@ -6,19 +6,19 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"braid/raftstore"
 	"braid/raftstore/raftcheck"
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftmem"
 	"braid/raftstore/wal"
 )
 
 // logOf returns a log with a hard state, and with entries of these terms from index 1 on.
-func logOf(term uint64, vote raftid.ReplicaID, data string, terms ...uint64) *raftstore.MemLog {
+func logOf(term uint64, vote raftid.ReplicaID, data string, terms ...uint64) *raftmem.Log {
 	rec := &wal.Record{Hard: &wal.HardState{Term: term, Vote: vote}}
 	for i, t := range terms {
 		rec.Entries = append(rec.Entries, &raftpb.Entry{Index: new(uint64(i + 1)), Term: new(t), Data: []byte(data)})
 	}
-	log := raftstore.NewMemLog()
+	log := raftmem.NewLog()
 	log.Append(rec)
 	return log
 }
@@ -36,7 +36,7 @@ func TestMessages(t *testing.T) {
 		name    string
 		kind    raftpb.MessageType
 		index   uint64
-		durable *raftstore.MemLog
+		durable *raftmem.Log
 		want    string
 	}{
 		{"request", raftpb.MsgVote, 2, logOf(3, 1, "", 2, 3), ""},

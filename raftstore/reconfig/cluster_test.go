@@ -14,6 +14,8 @@ import (
 	"braid/raftstore"
 	"braid/raftstore/raftcheck"
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftmem"
+	"braid/raftstore/raftmem/memcheck"
 	"braid/raftstore/wal"
 )
 
@@ -63,7 +65,7 @@ type node struct {
 	c       *cluster
 	store   raftid.StoreID
 	replica raftid.ReplicaID
-	log     *raftstore.MemLog
+	log     *raftmem.Log
 	group   *raftstore.Group // nil when down
 	check   *raftcheck.Replica
 	in      raftstore.Input
@@ -105,7 +107,7 @@ func (c *cluster) node(store raftid.StoreID) *node { return c.nodes[store-1] }
 func (c *cluster) reconcile() {
 	for _, n := range c.nodes {
 		if p, listed := c.newest.PeerOn(n.store); p.Replica != n.replica {
-			n.replica, n.group, n.log = p.Replica, nil, raftstore.NewMemLog()
+			n.replica, n.group, n.log = p.Replica, nil, raftmem.NewLog()
 			if listed {
 				n.restart()
 			}
@@ -148,7 +150,7 @@ func (n *node) turn() {
 	in, out := n.in, raftstore.Output{}
 	n.in = raftstore.Input{}
 	n.group.Process(&in, &out)
-	n.c.must(n.log.CheckTurn(n.check, n.group, &out))
+	n.c.must(memcheck.Turn(n.check, n.log, n.group, &out))
 	n.in.Work = n.in.Work || out.Again
 	send := func(to raftid.ReplicaID, p packet) {
 		if store, ok := n.group.StoreOf(to); ok {
@@ -303,6 +305,7 @@ func (c *cluster) write() bool {
 
 func (n *node) Update(raftstore.Handle, raftstore.Update) {}
 func (n *node) Idle() bool                                { return n.driver.Idle() }
+func (n *node) NeedsCommit() bool                         { return false }
 func (n *node) Addresses() []raftstore.Address            { return Addresses(&n.desc) }
 func (n *node) ReplicaState() (uint64, bool)              { return n.applied.Index, true }
 

@@ -163,13 +163,12 @@ func (d *Driver) takeInbox(leading bool) []*request {
 }
 
 // Work serves the requests. The state machine calls it in each of its own calls of Work, after applying.
-func (d *Driver) Work(handle raftstore.Handle, s State) {
-	_, leading := handle.Leading()
-	if d.term != 0 && (!leading || d.term != handle.Term()) {
+func (d *Driver) Work(h raftstore.Handle, s State) {
+	_, leading := h.Leading()
+	if d.term != 0 && (!leading || d.term != h.Term()) {
 		d.Stop()
 	}
-	h, ok := handle.(raftstore.PeerHandle)
-	if !leading || !ok {
+	if !leading {
 		return
 	}
 	d.term = h.Term()
@@ -190,7 +189,7 @@ func (d *Driver) Work(handle raftstore.Handle, s State) {
 }
 
 // serve answers or proposes a request. It returns false if the request waits for its poll, or is postponed.
-func (d *Driver) serve(h raftstore.PeerHandle, s State, q *request) bool {
+func (d *Driver) serve(h raftstore.Handle, s State, q *request) bool {
 	if s.Descriptor == nil {
 		d.finish(q, pdpb.GroupReport{}, ErrBusy)
 		return true
@@ -220,7 +219,7 @@ func (d *Driver) serve(h raftstore.PeerHandle, s State, q *request) bool {
 	return true
 }
 
-func (d *Driver) propose(h raftstore.PeerHandle, s State, q *request, r *pdpb.GroupReport) error {
+func (d *Driver) propose(h raftstore.Handle, s State, q *request, r *pdpb.GroupReport) error {
 	// Until the term's first entry is applied, the log may hold a split or a change of an earlier leader.
 	if open, _ := h.Leading(); s.Busy || s.Frozen != 0 || s.Applied < open || d.proposed != nil {
 		return ErrBusy

@@ -57,11 +57,10 @@ func (p *Pacer) Lags(clock int) bool {
 }
 
 // Work is called like Driver.Work, with the ticks so far. It reports whether a pause has ended.
-func (p *Pacer) Work(handle raftstore.Handle, s State, clock int) (resumed bool) {
-	h, ok := handle.(raftstore.PeerHandle)
-	was := p.Holds(handle.LastIndex(), 0)
-	if _, leading := handle.Leading(); !ok || !leading || p.term != h.Term() {
-		*p = Pacer{HoldTicks: p.HoldTicks, term: handle.Term(), polled: s.Applied, polledAt: clock, markedAt: clock}
+func (p *Pacer) Work(h raftstore.Handle, s State, clock int) (resumed bool) {
+	was := p.Holds(h.LastIndex(), 0)
+	if _, leading := h.Leading(); !leading || p.term != h.Term() {
+		*p = Pacer{HoldTicks: p.HoldTicks, term: h.Term(), polled: s.Applied, polledAt: clock, markedAt: clock}
 		return was
 	}
 	if p.polling {

@@ -13,8 +13,6 @@ type Voter struct {
 	// Incoming and Outgoing name the halves of a joint configuration that it votes in. Otherwise all are Incoming.
 	Incoming, Outgoing bool
 	Standing           Standing
-	// FixedTurn says that it may take its election turn without regard to standings, as releases before 0.8 do.
-	FixedTurn bool
 	// Only a leader knows these: the voter needs a snapshot, or entries do not reach it although heartbeats do.
 	NeedsCopy, Blocked bool
 }
@@ -53,10 +51,7 @@ func (vs Voters) Turn(group raftid.GroupID, lost raftid.ReplicaID) (turn int, ok
 	first := int(uint64(group) % uint64(max(len(heirs), 1)))
 	heirs = slices.Concat(heirs[first:], heirs[:first])
 	heirs = slices.DeleteFunc(heirs, func(v Voter) bool { return v.Replica == lost })
-	// Voters that count their turns differently would campaign at the same moment, and split the vote.
-	if !slices.ContainsFunc(heirs, func(v Voter) bool { return v.FixedTurn && v.Standing != Down }) {
-		heirs = Order(heirs, func(v Voter) Standing { return v.Standing })
-	}
+	heirs = Order(heirs, func(v Voter) Standing { return v.Standing })
 	turn = slices.IndexFunc(heirs, func(v Voter) bool { return v.Local })
 	return turn, turn >= 0
 }

@@ -32,15 +32,14 @@ func (s Standing) String() string {
 
 // Claim is what a member says of itself in its probes.
 type Claim struct {
-	// Impaired says that it has crashed repeatedly, or that its links are slow or blocked. Releases before 0.8 send
-	// only this.
+	// Impaired says that it has crashed repeatedly, or that its links are slow or blocked.
 	Impaired bool
 	// Declared says that its operator does not want it to lead.
 	Declared   bool
 	CatchingUp bool
 	// Stopping says that it is giving up its leadership for a planned stop, and must not get it back.
 	Stopping bool
-	// ElectionTimeout is zero for releases before 0.8.
+	// ElectionTimeout is zero until the member's first claim arrives.
 	ElectionTimeout time.Duration
 	// Index is the commit index of its replica of PD, or zero.
 	Index uint64

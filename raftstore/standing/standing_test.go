@@ -50,20 +50,16 @@ func TestTurns(t *testing.T) {
 		name      string
 		group     raftid.GroupID
 		standings []Standing // replica 1 was the leader
-		older     bool       // replica 5 is of an older release
 		want      []int      // of replicas 2 to 5; -1 for none
 	}{
-		{"all are normal", 0, []Standing{Down, Normal, Normal, Normal, Normal}, false, []int{0, 1, 2, 3}},
-		{"another group", 3, []Standing{Down, Normal, Normal, Normal, Normal}, false, []int{2, 3, 0, 1}},
-		{"best first", 0, []Standing{Down, CatchingUp, LastChoice, Down, Normal}, false, []int{2, 1, -1, 0}},
-		{"the leader has stepped down", 0, []Standing{Normal, LastChoice, Normal, Normal, Normal}, false, []int{3, 0, 1, 2}},
-		{"beside an older release, all keep its turns", 0, []Standing{Down, LastChoice, Down, Normal, Normal}, true, []int{0, 1, 2, 3}},
-		{"the older release is down", 0, []Standing{Down, LastChoice, Normal, Normal, Down}, true, []int{2, 0, 1, -1}},
+		{"all are normal", 0, []Standing{Down, Normal, Normal, Normal, Normal}, []int{0, 1, 2, 3}},
+		{"another group", 3, []Standing{Down, Normal, Normal, Normal, Normal}, []int{2, 3, 0, 1}},
+		{"best first", 0, []Standing{Down, CatchingUp, LastChoice, Down, Normal}, []int{2, 1, -1, 0}},
+		{"the leader has stepped down", 0, []Standing{Normal, LastChoice, Normal, Normal, Normal}, []int{3, 0, 1, 2}},
 	} {
 		var got []int
 		for local := raftid.ReplicaID(2); local <= 5; local++ {
 			vs := votersWith(local, tc.standings...)
-			vs[4].FixedTurn = tc.older
 			turn, ok := vs.Turn(tc.group, 1)
 			if ok != (turn >= 0) {
 				t.Errorf("%s: turn %d, %v", tc.name, turn, ok)

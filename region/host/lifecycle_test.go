@@ -56,7 +56,7 @@ func (s *testStore) state() (out string) {
 	if subscribed != len(s.subscribed) || len(s.All()) != len(s.groups) {
 		out += "(leaked group or subscription) "
 	}
-	for id := range s.engine.MemStore.Positions() {
+	for id := range s.engine.Store.Positions() {
 		if id != restoreUsedKey && s.Get(pdpb.RegionID(id&^progressBit)) == nil {
 			out += "(leaked position) "
 		}
@@ -69,7 +69,7 @@ func TestLifecycle(t *testing.T) {
 	left, right := halves()
 	restore := func(s *testStore) {
 		s.base.Restored = &Restored{Revision: 200}
-		s.putKeys(s.engine.MemStore, "az")
+		s.putKeys(s.engine.Store, "az")
 		s.crash()
 	}
 	for _, c := range []struct {

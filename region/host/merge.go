@@ -140,12 +140,8 @@ func (h *Host) writeMerge(left, right *Replica) (pos region.Position, err error)
 }
 
 func deletePositions(batch mvcc.Batch, groups ...uint64) error {
-	b, ok := batch.(mvcc.PositionDeleter)
-	if !ok {
-		return fmt.Errorf("%T cannot delete positions", batch)
-	}
 	for _, g := range groups {
-		if err := b.DeletePosition(g); err != nil {
+		if err := batch.DeletePosition(g); err != nil {
 			return err
 		}
 	}

@@ -26,7 +26,7 @@ func frozenStore(t *testing.T, cfg Config) (s *testStore, merged pdpb.Descriptor
 		s.must(b.SetPosition(uint64(d.ID)|progressBit, binary.BigEndian.AppendUint64(nil, uint64(p.Floor))))
 	}
 	s.must(errors.Join(b.Commit(), b.Close()))
-	s.putKeys(s.engine.MemStore, "az")
+	s.putKeys(s.engine.Store, "az")
 	s.crash()
 	return s, left.Merge(&right, mergedID, max(left.StartTerm, right.StartTerm))
 }
@@ -57,9 +57,9 @@ func TestMergeSurvivesCrashes(t *testing.T) {
 		s.crash()
 		s.settle(halves()) // an old directory
 		s.settle(merged)
-		if len(s.groups) != 1 || s.Served(mergedID) == nil || s.keys() != "az" || len(s.engine.MemStore.Positions()) != 2 ||
+		if len(s.groups) != 1 || s.Served(mergedID) == nil || s.keys() != "az" || len(s.engine.Store.Positions()) != 2 ||
 			len(s.Destroyed(parentID)) == 0 || len(s.Destroyed(childID)) == 0 {
-			t.Errorf("crash after %d steps: %s, positions %x", n, s.state(), s.engine.MemStore.Positions())
+			t.Errorf("crash after %d steps: %s, positions %x", n, s.state(), s.engine.Store.Positions())
 		}
 	}
 }

@@ -19,7 +19,7 @@ func survivingStore(t *testing.T, cfg Config) *testStore {
 	p := region.InitialPosition(whole, 200)
 	p.Prepared = []regionpb.Prepared{{Attempt: 7, Participants: []pdpb.RegionID{parentID, 99}}}
 	s.must(errors.Join(b.SetPosition(parentID, p.Append(nil)), b.Commit(), b.Close()))
-	s.putKeys(s.engine.MemStore, "az")
+	s.putKeys(s.engine.Store, "az")
 	s.crash()
 	s.settle(whole)
 	return s

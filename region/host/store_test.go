@@ -11,9 +11,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftmem"
 	"braid/region"
 	"braid/region/regionpb"
 )
@@ -30,14 +32,14 @@ type testStore struct {
 	t          *testing.T
 	base       Config
 	engine     *testEngine
-	disk       *raftstore.MemDisk
+	disk       *raftmem.Disk
 	groups     map[raftid.GroupID]*raftstore.Group
 	subscribed map[pdpb.RegionID]bool
 	campaigns  int
 }
 
 func newTestStore(t *testing.T, cfg Config) *testStore {
-	s := &testStore{t: t, base: cfg, engine: &testEngine{MemStore: mvcc.NewMemStore()}, disk: raftstore.NewMemDisk()}
+	s := &testStore{t: t, base: cfg, engine: &testEngine{Store: mvccmem.New()}, disk: raftmem.NewDisk()}
 	s.crash()
 	return s
 }
@@ -51,7 +53,7 @@ func (s *testStore) must(err error) {
 
 // crash restarts the store from what is durable.
 func (s *testStore) crash() {
-	s.Host, s.engine, s.disk = New(), &testEngine{MemStore: s.engine.Crash()}, s.disk.Crash()
+	s.Host, s.engine, s.disk = New(), &testEngine{Store: s.engine.Crash()}, s.disk.Crash()
 	s.groups, s.subscribed = map[raftid.GroupID]*raftstore.Group{}, map[pdpb.RegionID]bool{}
 	cfg := s.base
 	cfg.Replica.Store, cfg.Replica.Order, cfg.Replica.Fatal = localStore, s, s.must
@@ -118,7 +120,7 @@ func (s *testStore) split() (left, right pdpb.Descriptor) {
 }
 
 // putKeys writes each letter as a key, at a revision of its own.
-func (s *testStore) putKeys(to *mvcc.MemStore, letters string) {
+func (s *testStore) putKeys(to *mvccmem.Store, letters string) {
 	b := to.NewBatch()
 	for _, k := range []byte(letters) {
 		s.must(b.Put(&mvcc.Version{Key: []byte{k}, Mod: mvcc.Revision(k), Create: mvcc.Revision(k), Version: 1}))
@@ -129,7 +131,7 @@ func (s *testStore) putKeys(to *mvcc.MemStore, letters string) {
 
 // stage receives a snapshot at revision 200 with a key for each letter.
 func (s *testStore) stage(d pdpb.Descriptor, letters string) *raftstore.Staged {
-	source := mvcc.NewMemStore()
+	source := mvccmem.New()
 	s.putKeys(source, letters)
 	s.engine.incoming, _ = source.ExportSpan(0, d.Span)
 	pos := region.InitialPosition(d, 200)
@@ -160,7 +162,7 @@ func (s *testStore) install(d pdpb.Descriptor, letters string) {
 // keys returns the keys in the engine.
 func (s *testStore) keys() string {
 	var b strings.Builder
-	s.must(s.engine.MemStore.Scan(mvcc.Span{}, mvcc.Latest, mvcc.ScanOptions{}, func(v *mvcc.Version) bool {
+	s.must(s.engine.Store.Scan(mvcc.Span{}, mvcc.Latest, mvcc.ScanOptions{}, func(v *mvcc.Version) bool {
 		b.Write(v.Key)
 		return true
 	}))
@@ -205,8 +207,8 @@ func (s *testStore) WaitMark(context.Context, pdpb.RegionID, pdpb.Cut) error    
 
 // testEngine implements Engine.
 type testEngine struct {
-	*mvcc.MemStore
-	incoming *mvcc.MemSpan
+	*mvccmem.Store
+	incoming *mvccmem.SpanState
 	// meanwhile runs once, at the start of the next scan or collection.
 	meanwhile func()
 }
@@ -220,23 +222,23 @@ func (e *testEngine) interleave() {
 
 func (e *testEngine) Scan(span mvcc.Span, at mvcc.Revision, o mvcc.ScanOptions, fn func(*mvcc.Version) bool) error {
 	e.interleave()
-	return e.MemStore.Scan(span, at, o, fn)
+	return e.Store.Scan(span, at, o, fn)
 }
 
 func (e *testEngine) GCRanges(ctx context.Context, ranges []mvcc.GCRange, pace func() error) (mvcc.GCStats, error) {
-	return e.MemStore.GCRanges(ctx, ranges, func() error {
+	return e.Store.GCRanges(ctx, ranges, func() error {
 		defer e.interleave()
 		return pace()
 	})
 }
 
 func (e *testEngine) Position(group uint64) ([]byte, bool, error) {
-	p, ok := e.MemStore.Position(group)
+	p, ok := e.Store.Position(group)
 	return p, ok, nil
 }
 
-func (e *testEngine) Positions() (map[uint64][]byte, error) { return e.MemStore.Positions(), nil }
-func (e *testEngine) Flush() error                          { e.MemStore.Flush(); return nil }
+func (e *testEngine) Positions() (map[uint64][]byte, error) { return e.Store.Positions(), nil }
+func (e *testEngine) Flush() error                          { e.Store.Flush(); return nil }
 func (e *testEngine) Pin() (region.PinnedState, error)      { return nil, errors.ErrUnsupported }
 
 func (e *testEngine) Import(group uint64, _ mvcc.Span) (region.StateImport, error) {
@@ -247,7 +249,7 @@ type testImport struct {
 	io.Writer
 	engine *testEngine
 	group  uint64
-	data   *mvcc.MemSpan
+	data   *mvccmem.SpanState
 }
 
 func (i testImport) Install(position []byte) error {

@@ -3,7 +3,7 @@
 // An Index divides a replica's span into chunks. Counts discover the chunks and their sizes while they scan, and the
 // replica reports each key that it creates or deletes. A later count adds up the chunks inside its range and scans
 // only the two at the edges. Chunks are not stored. What they do not know comes from the coarser counts of an
-// mvcc.StoredCounter, or is scanned.
+// mvcc.CountingReader, or is scanned.
 //
 // An Index also remembers gaps: runs of deleted keys, which a Scanner seeks past.
 //

@@ -22,7 +22,7 @@ var ErrAbandoned = errors.New("keycount: the count was abandoned")
 
 // Count returns the number of keys of span at rev. All writes through rev must be visible in state. floor returns the
 // GC threshold; like any read, the result is valid only if that is not above rev afterwards (C1).
-func (x *Index) Count(state mvcc.Reader, floor func() mvcc.Revision, span mvcc.Span, rev mvcc.Revision) (int64, error) {
+func (x *Index) Count(state mvcc.CountingReader, floor func() mvcc.Revision, span mvcc.Span, rev mvcc.Revision) (int64, error) {
 	return Scanner{Index: x, State: state, Resolved: rev, Floor: floor}.Count(span)
 }
 
@@ -58,7 +58,7 @@ func (s Scanner) Count(span mvcc.Span) (int64, error) {
 // waited for another count instead.
 func (s Scanner) countUnknown(sc *scan, limit []byte) (n int64, end []byte, err error) {
 	start := append([]byte{}, sc.span.Start...) // not nil, which as an end means the end of the key space
-	stored, end, known := s.stored(mvcc.Span{Start: start, End: limit})
+	stored, end, known := s.State.StoredCount(mvcc.Span{Start: start, End: limit}, s.Resolved)
 	sc.stored = known
 	if known {
 		return stored.Keys, end, nil
@@ -90,18 +90,10 @@ func (s Scanner) countUnknown(sc *scan, limit []byte) (n int64, end []byte, err 
 	return sc.keys, sc.span.End, nil
 }
 
-// stored is mvcc.StoredCounter.StoredCount for any state.
-func (s Scanner) stored(span mvcc.Span) (n mvcc.KeyCount, end []byte, known bool) {
-	if counter, ok := s.State.(mvcc.StoredCounter); ok {
-		return counter.StoredCount(span, s.Resolved)
-	}
-	return n, span.End, false
-}
-
 // Measure is Count that also adds up the lengths of the keys. Chunks do not know those.
 func (s Scanner) Measure(span mvcc.Span) (total mvcc.KeyCount, err error) {
 	for !span.Empty() {
-		n, end, known := s.stored(span)
+		n, end, known := s.State.StoredCount(span, s.Resolved)
 		if !known {
 			err = s.Scan(mvcc.Span{Start: span.Start, End: end}, s.Resolved, mvcc.ScanOptions{NoMetadata: true}, func(v *mvcc.Version) bool {
 				n = n.Plus(mvcc.KeyCount{Keys: 1, KeyBytes: int64(len(v.Key))})

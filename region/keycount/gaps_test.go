@@ -23,7 +23,7 @@ func (r *replica) checkScan(span mvcc.Span, rev mvcc.Revision, limit int) int64 
 	var got, want []string
 	before := r.scanned.Load()
 	s := Scanner{Index: r.index, State: r, Resolved: r.rev, Floor: func() mvcc.Revision { return r.floor }}
-	err := errors.Join(s.Scan(span, rev, mvcc.ScanOptions{}, collect(&got)), r.MemStore.Scan(span, rev, mvcc.ScanOptions{}, collect(&want)))
+	err := errors.Join(s.Scan(span, rev, mvcc.ScanOptions{}, collect(&got)), r.Store.Scan(span, rev, mvcc.ScanOptions{}, collect(&want)))
 	if err != nil || rev >= r.floor && !slices.Equal(got, want) {
 		r.t.Fatalf("%v at revision %d of %d: got %q, %v, want %q", span, rev, r.rev, got, err, want)
 	}

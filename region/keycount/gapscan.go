@@ -9,7 +9,7 @@ import (
 // Scanner reads a replica's state, and seeks past long runs of deleted keys, such as a queue's finished jobs.
 type Scanner struct {
 	Index *Index // may be nil
-	State mvcc.Reader
+	State mvcc.CountingReader
 	// Resolved is a revision through which all writes are visible in State.
 	Resolved mvcc.Revision
 	// Floor returns the GC threshold. A scan at mvcc.Latest needs none.

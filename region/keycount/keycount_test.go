@@ -10,11 +10,12 @@ import (
 	"testing"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // replica writes a store and reports to an index as a region's replica does.
 type replica struct {
-	*mvcc.MemStore
+	*mvccmem.Store
 	t          *testing.T
 	index      *Index
 	rev, floor mvcc.Revision
@@ -27,7 +28,7 @@ type replica struct {
 }
 
 func newReplica(t *testing.T, c *Cache) *replica {
-	r := &replica{MemStore: mvcc.NewMemStore(), t: t, index: c.NewIndex(), rev: 1, meanwhile: func() {}}
+	r := &replica{Store: mvccmem.New(), t: t, index: c.NewIndex(), rev: 1, meanwhile: func() {}}
 	r.index.Reset(mvcc.Span{}, r.rev)
 	return r
 }
@@ -35,7 +36,7 @@ func newReplica(t *testing.T, c *Cache) *replica {
 func (r *replica) Scan(span mvcc.Span, at mvcc.Revision, o mvcc.ScanOptions, fn func(*mvcc.Version) bool) error {
 	r.meanwhile()
 	defer r.meanwhile()
-	return errors.Join(r.failure, r.MemStore.Scan(span, at, o, func(v *mvcc.Version) bool {
+	return errors.Join(r.failure, r.Store.Scan(span, at, o, func(v *mvcc.Version) bool {
 		r.scanned.Add(1)
 		return fn(v) && r.failure == nil
 	}))

@@ -24,7 +24,7 @@ func (r *replica) StoredCount(span mvcc.Span, rev mvcc.Revision) (n mvcc.KeyCoun
 	if !aligned || !r.knows() {
 		return n, bucket.End, false
 	}
-	err := r.MemStore.Scan(bucket, rev, mvcc.ScanOptions{}, func(v *mvcc.Version) bool {
+	err := r.Store.Scan(bucket, rev, mvcc.ScanOptions{}, func(v *mvcc.Version) bool {
 		n = n.Plus(mvcc.KeyCount{Keys: 1, KeyBytes: int64(len(v.Key))})
 		return true
 	})
@@ -38,7 +38,7 @@ func (r *replica) storeCounts(every, space int, knows func() bool) {
 	}
 }
 
-func (r *replica) scanner(state mvcc.Reader, rev mvcc.Revision, done <-chan struct{}) Scanner {
+func (r *replica) scanner(state mvcc.CountingReader, rev mvcc.Revision, done <-chan struct{}) Scanner {
 	return Scanner{Index: r.index, State: state, Resolved: rev, Floor: func() mvcc.Revision { return r.floor }, Done: done}
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"braid/cmd/internal/backup/etcddir/etcdfixture"
 	"braid/cmd/internal/backup/snapfile"
-	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 // FuzzSnapshotFile checks that a snapshot with any damage is refused.
@@ -62,7 +62,7 @@ func FuzzSnapshotRecords(f *testing.F) {
 		if tx.Bucket([]byte(buckets[int(bucket)%len(buckets)])).Put(key, value) != nil {
 			return // bbolt cannot store this key
 		}
-		store := mvcc.NewMemStore()
+		store := mvccmem.New()
 		res, w := &Result{}, newWriter(1, store, store.NewBatch)
 		err = snapfile.ReadTx(tx, func(c *snapfile.Content) error {
 			res.Revision, res.Floor = c.Revision, c.Floor

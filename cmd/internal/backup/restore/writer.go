@@ -155,7 +155,7 @@ func (w *Writer) Put(v *mvcc.Version) error {
 func (w *Writer) detach(v *mvcc.Version) error {
 	old, inBatch := w.recent[string(v.Key)]
 	if !inBatch && v.Version != 1 {
-		head, _, err := mvcc.Head(w.eng, v.Key, mvcc.Latest)
+		head, _, err := w.eng.Head(v.Key, mvcc.Latest)
 		if err != nil {
 			return err
 		}

@@ -230,7 +230,7 @@ func (l *Ledger) replace(from, to int, next []ledgerRange, header *integritypb.L
 		set(r.key, &integritypb.LedgerRange{StartKey: r.start, Trust: r.trust, Compared: r.compared, Difference: r.difference})
 	}
 	for i := from + len(next); i < to; i++ {
-		errs = append(errs, batch.(mvcc.PositionDeleter).DeletePosition(ranges[i].key))
+		errs = append(errs, batch.DeletePosition(ranges[i].key))
 	}
 	err := errors.Join(errs...)
 	if err == nil {

@@ -6,9 +6,7 @@ import (
 	"braid/gateway"
 	"braid/mvcc/engine"
 	"braid/pd"
-	"braid/pd/order"
 	"braid/region"
-	"braid/region/host"
 	"braid/router"
 	"braid/watchsvc/remote"
 )
@@ -23,6 +21,5 @@ var (
 	_ gateway.Rater          = (*limit.Service)(nil)
 	_ router.PinningOracle   = watchedOracle{}
 	_ remote.SeekingEngine   = (*engine.Engine)(nil)
-	_ order.FateSource       = (*host.Replica)(nil)
 	_ region.Convertible     = (*pd.Single)(nil)
 )

@@ -196,7 +196,7 @@ func (l *loader) compare(ctx context.Context, r *changes.Revision) error {
 			delete(want, string(v.Key))
 			return nil
 		}
-		head, _, err := mvcc.Head(l.engine, v.Key, mvcc.Latest)
+		head, _, err := l.engine.Head(v.Key, mvcc.Latest)
 		if err == nil && head.Mod == v.Mod && !v.Tombstone() {
 			l.stale = append(l.stale, bytes.Clone(v.Key))
 		}

@@ -19,6 +19,7 @@ import (
 	"braid/cmd/internal/backup/changes"
 	"braid/cmd/internal/backup/snapfile"
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 )
 
 func check(t *testing.T, err error) {
@@ -64,7 +65,7 @@ func (h history) grow(random *rand.Rand, revisions int) history {
 }
 
 // load loads a snapshot that is compacted at floor, and stops before the first revision above limit.
-func (h history) load(t *testing.T, db *bbolt.DB, floor, limit mvcc.Revision, to *mvcc.MemStore, applied *mvcc.Revision) error {
+func (h history) load(t *testing.T, db *bbolt.DB, floor, limit mvcc.Revision, to *mvccmem.Store, applied *mvcc.Revision) error {
 	tx, err := db.Begin(true)
 	check(t, err)
 	defer tx.Rollback()
@@ -124,7 +125,7 @@ func TestInterruptedLoadsEndEqual(t *testing.T) {
 		between := func(low, high mvcc.Revision) mvcc.Revision {
 			return low + mvcc.Revision(random.Int64N(int64(high-low+1)))
 		}
-		h, to, applied, floor := history{}.grow(random, 20), mvcc.NewMemStore(), mvcc.Revision(1), mvcc.Revision(1)
+		h, to, applied, floor := history{}.grow(random, 20), mvccmem.New(), mvcc.Revision(1), mvcc.Revision(1)
 		for attempt := range 4 {
 			h = h.grow(random, random.IntN(6))
 			limit := between(1, h.revision())
@@ -158,7 +159,7 @@ func TestLoadFromARestoredSourceIsRefused(t *testing.T) {
 	db, random := openScratch(t), rand.New(rand.NewPCG(1, 0))
 	h := history{}.grow(random, 30)
 	for name, restored := range map[string]history{"behind": h[:10], "ahead": slices.Clone(h[:10]).grow(random, 30)} {
-		to, applied := mvcc.NewMemStore(), mvcc.Revision(1)
+		to, applied := mvccmem.New(), mvcc.Revision(1)
 		if err := h.load(t, db, 1, 20, to, &applied); !errors.Is(err, errInterrupted) {
 			t.Fatal(err)
 		}

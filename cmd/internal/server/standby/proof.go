@@ -170,7 +170,7 @@ func (p *proof) checkLeases(ctx context.Context) error {
 	var orphan error
 	err = p.engine.Attached(slices.Sorted(maps.Keys(local)), mvcc.Span{}, func(id int64, key []byte) bool {
 		var head mvcc.Version
-		if head, _, orphan = mvcc.Head(p.engine, key, mvcc.Latest); orphan == nil && head.Lease == id && head.Mod <= listed.From {
+		if head, _, orphan = p.engine.Head(key, mvcc.Latest); orphan == nil && head.Lease == id && head.Mod <= listed.From {
 			orphan = standbypb.Refusal(fmt.Sprintf("the source's key %.200q names lease %x, which does not exist there: delete the key, or put it again", key, uint64(id)))
 		}
 		return orphan == nil

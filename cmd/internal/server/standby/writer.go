@@ -152,7 +152,7 @@ func (w *writer) write(ctx context.Context, list []changes.Revision, through mvc
 			v := &r.Versions[i]
 			before := newest[string(v.Key)]
 			if before == nil {
-				head, _, err := mvcc.Head(w.engine, v.Key, mvcc.Latest)
+				head, _, err := w.engine.Head(v.Key, mvcc.Latest)
 				if err != nil {
 					return err
 				}

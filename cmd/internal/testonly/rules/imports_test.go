@@ -50,6 +50,7 @@ var walls = []wall{
 	// Layer 0: neither knows the other, nor anything above.
 	{"mvcc/engine", false, []string{"internal/cursor", "mvcc", "mvcc/storedcount", "mvcc/engine/internal/..."}},
 	{"mvcc/storedcount", false, []string{"mvcc"}},
+	{"mvcc/mvccmem", false, []string{"mvcc"}},
 	{"mvcc", false, nil},
 	{"raftstore/reconfig", true, []string{"raftstore"}},
 	{"raftstore", false, []string{"internal/cursor", "raftstore/..."}},

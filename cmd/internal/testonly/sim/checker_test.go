@@ -64,7 +64,7 @@ func TestCheckersCanFail(t *testing.T) {
 		}},
 		{"a running count of keys that is too high", "COUNT", func(t *testing.T, w *World) {
 			b := w.stores[1].engine.NewBatch()
-			b.(mvcc.KeyCounter).AddKeys(1)
+			b.AddKeys(1)
 			if err := b.Commit(); err != nil {
 				t.Fatal(err)
 			}

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/mvcc/storedcount"
 	"braid/region/host"
 )
@@ -16,17 +17,17 @@ var countMutants = []Mutant{
 		func(m *mutants) { m.snapshotKeepsCounts = true }},
 }
 
-// countRecords is where a MemStore keeps its stored counts. Snapshots and drops leave this kind alone.
+// countRecords is where a mvccmem.Store keeps its stored counts. Snapshots and drops leave this kind alone.
 const countRecords mvcc.RecordKind = 'C'
 
 // countsEvery is how many of a store's steps lie between the beginning of a job and its end.
 const countsEvery = 8
 
-// storedCounts connects a storedcount.Table to a MemStore, as the engine does to Pebble. Buckets have one key.
+// storedCounts connects a storedcount.Table to a mvccmem.Store, as the engine does to Pebble. Buckets have one key.
 type storedCounts struct {
 	*storedcount.Table
 	s     *store
-	state *mvcc.MemStore
+	state *mvccmem.Store
 	job   *storedcount.Job
 	steps int
 }
@@ -71,7 +72,7 @@ func commitCounts(b mvcc.Batch, records []storedcount.Record) error {
 }
 
 // replace runs install, which makes data the content of its span.
-func (c *storedCounts) replace(data *mvcc.MemSpan, install func() error) error {
+func (c *storedCounts) replace(data *mvccmem.SpanState, install func() error) error {
 	if c.s.w.mut.snapshotKeepsCounts {
 		return install()
 	}
@@ -83,7 +84,7 @@ func (c *storedCounts) replace(data *mvcc.MemSpan, install func() error) error {
 }
 
 func (c *storedCounts) drop(span mvcc.Span, groups ...uint64) (dropped bool, err error) {
-	err = c.replace(&mvcc.MemSpan{Span: span}, func() error {
+	err = c.replace(&mvccmem.SpanState{Span: span}, func() error {
 		dropped, err = c.state.Drop(span, groups...)
 		return err
 	})
@@ -128,16 +129,9 @@ func (c *storedCounts) check() {
 	}
 }
 
-// memBatch is what a MemStore's batch can do.
-type memBatch interface {
-	mvcc.Batch
-	mvcc.KeyCounter
-	mvcc.PositionDeleter
-}
-
 // countedBatch commits the stored counts with the versions.
 type countedBatch struct {
-	memBatch
+	mvcc.Batch
 	counts  *storedCounts
 	changes storedcount.Changes
 	keys    [][]byte
@@ -148,12 +142,12 @@ type countedBatch struct {
 func (b *countedBatch) Put(v *mvcc.Version) error {
 	b.changes.Put(v)
 	b.keys = append(b.keys, bytes.Clone(v.Key))
-	return b.memBatch.Put(v)
+	return b.Batch.Put(v)
 }
 
 func (b *countedBatch) AddKeys(n int64) {
 	b.miscounts = true
-	b.memBatch.AddKeys(n)
+	b.Batch.AddKeys(n)
 }
 
 func (b *countedBatch) Commit() error {
@@ -167,6 +161,6 @@ func (b *countedBatch) Commit() error {
 		if b.counts.s.w.mut.countsUnwritten {
 			records = nil
 		}
-		return commitCounts(b.memBatch, records)
+		return commitCounts(b.Batch, records)
 	})
 }

@@ -22,7 +22,7 @@ func TestMiscountMakesStoredCountUnknown(t *testing.T) {
 	if err := b.Put(&v); err != nil {
 		t.Fatal(err)
 	}
-	b.(mvcc.KeyCounter).AddKeys(v.Miscount(false))
+	b.AddKeys(v.Miscount(false))
 	if err := errors.Join(b.Commit(), b.Close()); err != nil {
 		t.Fatal(err)
 	}

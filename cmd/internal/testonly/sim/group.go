@@ -12,6 +12,7 @@ import (
 	"braid/raftstore"
 	"braid/raftstore/raftcheck"
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftmem/memcheck"
 	"braid/region"
 )
 
@@ -55,7 +56,7 @@ func (s raftStore) AddGroup(cfg raftstore.GroupConfig) (err error) {
 	if s.w.aim.control { // only these schedules detect failures
 		cfg.Alive = s.alive
 	}
-	cfg.Unfit, cfg.Blocked = s.seemsUnfit, func(raftid.StoreID) bool { return s.w.stalled(s.stalls.blocked) }
+	cfg.Standings, cfg.Blocked = plainStandings{s.store}, func(raftid.StoreID) bool { return s.w.stalled(s.stalls.blocked) }
 	cfg.SteppedDown = func(bool) { s.w.stats.StepDowns++ }
 	if h := s.w.health; h != nil {
 		h.nodes[s.i].configure(g, &cfg)
@@ -142,7 +143,7 @@ func (g *group) turn() {
 	s, w := g.s, g.s.w
 	voters, first := g.g.Status().Voters, g.g.FirstIndex()
 	g.g.Process(&in, &g.out)
-	if err := s.disk.Log(g.id).CheckTurn(g.check, g.g, &g.out); err != nil {
+	if err := memcheck.Turn(g.check, s.disk.Log(g.id), g.g, &g.out); err != nil {
 		w.fail("%v (store %d, group %d)", err, s.i, g.id)
 	}
 	w.harsh.afterTurn(g)

@@ -5,6 +5,9 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"braid/raftstore/raftid"
+	"braid/raftstore/standing"
 )
 
 // timeoutSteps is about the shortest election timeout: ten ticks, one in four steps.
@@ -115,7 +118,21 @@ func (h *harshFaults) step() {
 	}
 }
 
-func (s *store) seemsUnfit() bool { return s.w.stalled(s.stalls.unfit) }
+// plainStandings implements raftstore.Standings outside a health scenario, where a store knows only who is down, and
+// whether a stall makes itself a last choice.
+type plainStandings struct{ s *store }
+
+func (p plainStandings) LocalUnfit() bool { return p.s.w.stalled(p.s.stalls.unfit) }
+
+func (p plainStandings) Standing(id raftid.StoreID) standing.Standing {
+	switch {
+	case id == p.s.id && p.LocalUnfit():
+		return standing.LastChoice
+	case p.s.w.aim.control && !p.s.alive(id):
+		return standing.Down
+	}
+	return standing.Normal
+}
 
 // afterTurn ties faults to what a replica has just done. It must run before g.leading is updated.
 func (h *harshFaults) afterTurn(g *group) {

@@ -62,12 +62,11 @@ func (h *healthRun) started(s *store) {
 func (n *healthNode) configure(g *group, cfg *raftstore.GroupConfig) {
 	h := n.h
 	cfg.KeepEntries, cfg.KeepForFollowers = 8, 0 // a store that is away for seconds needs copies
-	cfg.Unfit, cfg.Blocked = nil, nil
+	cfg.Standings, cfg.Blocked = nil, nil
 	if h.w.cfg.NoPolicies {
 		return
 	}
 	cfg.Standings = n
-	cfg.Unfit = func() bool { return n.isLastChoice(n.s.id) }
 	cfg.Blocked = func(to raftid.StoreID) bool {
 		return h.w.now < n.falselyBlocked || h.net.frames[n.s.i][to-1].age(h.w.now) >= 2*electionTimeout
 	}
@@ -117,7 +116,7 @@ func (n *healthNode) Standing(id raftid.StoreID) standing.Standing {
 	return standing.Of(n.member(id), n.members)
 }
 
-func (n *healthNode) FollowsOrder(id raftid.StoreID) bool { return n.member(id).FollowsOrder() }
+func (n *healthNode) LocalUnfit() bool { return n.isLastChoice(n.s.id) }
 
 func (n *healthNode) isLastChoice(id raftid.StoreID) bool {
 	return standing.IsLastChoice(n.member(id), n.members)

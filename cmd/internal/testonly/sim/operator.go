@@ -4,12 +4,12 @@ import (
 	"slices"
 	"time"
 
-	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore"
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftmem"
 )
 
 // operator changes the cluster's members and moves replicas. It is impatient: it often sends a request
@@ -208,7 +208,7 @@ func (s *store) wipe() {
 	}
 	s.w.event("s%d is wiped", s.i)
 	s.joining, s.wiped = false, true
-	s.disk, s.engine, s.groups, s.ids = raftstore.NewMemDisk(), mvcc.NewMemStore(), nil, nil
+	s.disk, s.engine, s.groups, s.ids = raftmem.NewDisk(), mvccmem.New(), nil, nil
 }
 
 // hasDurableState reports whether the store's replica of a group would have state after a crash.

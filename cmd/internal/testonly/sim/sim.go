@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/pd"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
@@ -81,7 +82,7 @@ type World struct {
 	replicas int               // of a region, given enough stores
 	operator operator
 	ended    map[pdpb.RegionID]*endedRegion
-	exports  []*mvcc.MemSpan // the state in snapshots
+	exports  []*mvccmem.SpanState // the state in snapshots
 	check    *checker
 	stats    Stats
 	err      error

@@ -7,18 +7,19 @@ import (
 	"io"
 
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/region"
 )
 
 // stateEngine implements host.Engine. A snapshot carries only a handle to state in World.exports.
 type stateEngine struct {
-	*mvcc.MemStore
+	*mvccmem.Store
 	counts *storedCounts
 	s      *store
 }
 
 func (e stateEngine) NewBatch() mvcc.Batch {
-	return &countedBatch{memBatch: e.MemStore.NewBatch().(memBatch), counts: e.counts}
+	return &countedBatch{Batch: e.Store.NewBatch(), counts: e.counts}
 }
 
 func (e stateEngine) StoredCount(span mvcc.Span, rev mvcc.Revision) (mvcc.KeyCount, []byte, bool) {
@@ -26,19 +27,19 @@ func (e stateEngine) StoredCount(span mvcc.Span, rev mvcc.Revision) (mvcc.KeyCou
 }
 
 func (e stateEngine) Position(group uint64) ([]byte, bool, error) {
-	pos, ok := e.MemStore.Position(group)
+	pos, ok := e.Store.Position(group)
 	return pos, ok, nil
 }
 
-func (e stateEngine) Positions() (map[uint64][]byte, error) { return e.MemStore.Positions(), nil }
+func (e stateEngine) Positions() (map[uint64][]byte, error) { return e.Store.Positions(), nil }
 
 func (e stateEngine) Flush() error {
-	e.MemStore.Flush()
+	e.Store.Flush()
 	return nil
 }
 
 func (e stateEngine) GCRanges(ctx context.Context, ranges []mvcc.GCRange, pace func() error) (mvcc.GCStats, error) {
-	st, err := e.MemStore.GCRanges(ctx, ranges, pace)
+	st, err := e.Store.GCRanges(ctx, ranges, pace)
 	e.s.w.stats.GCs++
 	e.s.w.stats.Removed += int(st.Removed)
 	e.s.w.event("s%d collects %v: %d", e.s.i, ranges, st.Removed)
@@ -59,17 +60,17 @@ func (e stateEngine) Scan(span mvcc.Span, at mvcc.Revision, o mvcc.ScanOptions, 
 		s.disk.Flush(-1)
 		s.stepHost(true)
 	}
-	return e.MemStore.Scan(span, at, o, fn)
+	return e.Store.Scan(span, at, o, fn)
 }
 
 func (e stateEngine) Pin() (region.PinnedState, error) {
 	data, _ := e.ExportSpan(0, mvcc.Span{})
-	return pinned{e.s.w, data, e.MemStore.Positions()}, nil
+	return pinned{e.s.w, data, e.Store.Positions()}, nil
 }
 
 type pinned struct {
 	w         *World
-	data      *mvcc.MemSpan
+	data      *mvccmem.SpanState
 	positions map[uint64][]byte
 }
 
@@ -112,11 +113,11 @@ func (i *importer) Install(position []byte) error {
 	return i.s.counts.replace(data, func() error { return i.install(data, position) })
 }
 
-func (i *importer) install(data *mvcc.MemSpan, position []byte) error {
+func (i *importer) install(data *mvccmem.SpanState, position []byte) error {
 	if i.s.w.mut.ingestNoFlush {
-		kind := mvcc.ImportAhead
+		kind := mvccmem.ImportAhead
 		if i.s.w.rng.IntN(2) == 0 {
-			kind = mvcc.ImportVolatile
+			kind = mvccmem.ImportVolatile
 		}
 		return i.s.engine.ImportSpan(i.group, data, position, kind)
 	}

@@ -5,12 +5,14 @@ import (
 
 	"braid/leasesvc"
 	"braid/mvcc"
+	"braid/mvcc/mvccmem"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftmem"
 	"braid/region"
 	"braid/region/host"
 	"braid/region/pin"
@@ -30,8 +32,8 @@ type store struct {
 	away bool
 
 	// These survive a crash.
-	disk   *raftstore.MemDisk
-	engine *mvcc.MemStore
+	disk   *raftmem.Disk
+	engine *mvccmem.Store
 	table  *pdpb.Cluster // the cached member table (N4); nil until the store hears of one
 	life   uint64
 	stalls stalls
@@ -84,7 +86,7 @@ type store struct {
 }
 
 func newStore(w *World, i int) *store {
-	return &store{w: w, i: i, id: storeID(i), disk: raftstore.NewMemDisk(), engine: mvcc.NewMemStore()}
+	return &store{w: w, i: i, id: storeID(i), disk: raftmem.NewDisk(), engine: mvccmem.New()}
 }
 
 // bootstrap is nil on a store that joined later.

@@ -1,85 +1,90 @@
-package mvcc
+// Package mvccmem implements mvcc.Store in memory, for the simulator and for tests.
+package mvccmem
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
 
 	"github.com/google/btree"
+
+	"braid/mvcc"
 )
 
-// ErrSlotTaken says that a batch writes an event at a (revision, sub) that belongs to another
-// key (R1). Two transactions were given one revision: the store must stop, not overwrite.
-var ErrSlotTaken = errors.New("mvcc: revision slot is taken by another key")
-
-// ErrBatchDone says that a batch was used after Commit or Close.
-var ErrBatchDone = errors.New("mvcc: batch is already committed or closed")
-
-// MemStore is a Store in memory: the plainest implementation of the contract, kept as the model
+// Store is an mvcc.Store in memory: the plainest implementation of the contract, kept as the model
 // that the engine is compared with and as the engine of the simulator, which creates, flushes and
 // crashes thousands of them. It has the engine's durability, without a disk: a batch is visible
 // at once and survives Crash only after Flush.
 //
 // State lives in copy-on-write trees, so that Flush, Crash and an import are O(1) in the amount
 // of data. All methods may be called from any goroutine; mu guards everything.
-type MemStore struct {
+type Store struct {
 	mu   sync.RWMutex
-	live memState // visible
-	disk memState // what Crash returns to
+	live state // visible
+	disk state // what Crash returns to
 }
 
-// memState is one state of the store. Versions are immutable and shared between states.
-type memState struct {
-	versions  *btree.BTreeG[*Version] // by key, then newest first
-	events    *btree.BTreeG[*Version] // by (Mod, Sub): the revision index
-	records   *btree.BTreeG[memRecord]
+// state is one state of the store. Versions are immutable and shared between states.
+type state struct {
+	versions  *btree.BTreeG[*mvcc.Version] // by key, then newest first
+	events    *btree.BTreeG[*mvcc.Version] // by (Mod, Sub): the revision index
+	records   *btree.BTreeG[record]
 	positions map[uint64][]byte // never mutated in place once shared; see batch commit
 	logical   int64             // sum of LogicalSize over versions
 	keys      int64             // running count of live keys
 }
 
-// memDegree is the fan-out of the trees: small, because a write after a Flush copies the nodes on
+// degree is the fan-out of the trees: small, because a write after a Flush copies the nodes on
 // its path.
-const memDegree = 16
+const degree = 16
 
-// NewMemStore returns an empty store.
-func NewMemStore() *MemStore {
-	s := &MemStore{live: memState{
-		versions:  btree.NewG(memDegree, versionLess),
-		events:    btree.NewG(memDegree, eventLess),
-		records:   btree.NewG(memDegree, memRecord.less),
+// New returns an empty store.
+func New() *Store {
+	s := &Store{live: state{
+		versions:  btree.NewG(degree, versionLess),
+		events:    btree.NewG(degree, eventLess),
+		records:   btree.NewG(degree, record.less),
 		positions: map[uint64][]byte{},
 	}}
 	s.disk = s.live.clone()
 	return s
 }
 
-func versionLess(a, b *Version) bool {
+// cloneVersion copies the version and, into one allocation, its slices.
+func cloneVersion(v *mvcc.Version) *mvcc.Version {
+	c := *v
+	buf := make([]byte, 0, len(v.Key)+len(v.Value))
+	buf = append(append(buf, v.Key...), v.Value...)
+	c.Key = buf[:len(v.Key):len(v.Key)]
+	c.Value = buf[len(v.Key):]
+	return &c
+}
+
+func versionLess(a, b *mvcc.Version) bool {
 	if c := bytes.Compare(a.Key, b.Key); c != 0 {
 		return c < 0
 	}
 	return a.Mod > b.Mod
 }
 
-func eventLess(a, b *Version) bool {
+func eventLess(a, b *mvcc.Version) bool {
 	if a.Mod != b.Mod {
 		return a.Mod < b.Mod
 	}
 	return a.Sub < b.Sub
 }
 
-func (s *memState) clone() memState {
-	return memState{versions: s.versions.Clone(), events: s.events.Clone(), records: s.records.Clone(),
+func (s *state) clone() state {
+	return state{versions: s.versions.Clone(), events: s.events.Clone(), records: s.records.Clone(),
 		positions: maps.Clone(s.positions), logical: s.logical, keys: s.keys}
 }
 
 // put adds a version and its index record. It reports a slot that belongs to another key.
-func (s *memState) put(v *Version) error {
+func (s *state) put(v *mvcc.Version) error {
 	if old, ok := s.events.Get(v); ok && !bytes.Equal(old.Key, v.Key) {
-		return fmt.Errorf("%w: revision %d.%d holds %q, wanted by %q", ErrSlotTaken, v.Mod, v.Sub, old.Key, v.Key)
+		return fmt.Errorf("%w: revision %d.%d holds %q, wanted by %q", mvcc.ErrSlotTaken, v.Mod, v.Sub, old.Key, v.Key)
 	}
 	if old, ok := s.versions.ReplaceOrInsert(v); ok {
 		s.logical -= old.LogicalSize()
@@ -90,7 +95,7 @@ func (s *memState) put(v *Version) error {
 	return nil
 }
 
-func (s *memState) remove(v *Version) {
+func (s *state) remove(v *mvcc.Version) {
 	if old, ok := s.versions.Delete(v); ok {
 		s.events.Delete(old)
 		s.logical -= old.LogicalSize()
@@ -98,7 +103,7 @@ func (s *memState) remove(v *Version) {
 }
 
 // write is put for a version of a batch. A repeated version counts once.
-func (s *memState) write(v *Version) error {
+func (s *state) write(v *mvcc.Version) error {
 	old, repeated := s.versions.Get(v)
 	if err := s.put(v); err != nil {
 		return err
@@ -111,7 +116,7 @@ func (s *memState) write(v *Version) error {
 }
 
 // keysAdded is how a version changes the number of live keys if it follows its predecessor.
-func keysAdded(v *Version) int64 {
+func keysAdded(v *mvcc.Version) int64 {
 	switch {
 	case v.Tombstone():
 		return -1
@@ -122,8 +127,8 @@ func keysAdded(v *Version) int64 {
 }
 
 // count returns the number of keys of span that are alive at a revision.
-func (s *memState) count(span Span, at Revision) (n int64) {
-	s.visit(span, at, func(v *Version) bool {
+func (s *state) count(span mvcc.Span, at mvcc.Revision) (n int64) {
+	s.visit(span, at, func(v *mvcc.Version) bool {
 		if !v.Tombstone() {
 			n++
 		}
@@ -133,9 +138,9 @@ func (s *memState) count(span Span, at Revision) (n int64) {
 }
 
 // visit calls fn with the newest version <= at of each key of span, tombstones included.
-func (s *memState) visit(span Span, at Revision, fn func(v *Version) bool) {
-	var done *Version // whose key needs no further version
-	s.versions.AscendGreaterOrEqual(&Version{Key: span.Start, Mod: Latest}, func(v *Version) bool {
+func (s *state) visit(span mvcc.Span, at mvcc.Revision, fn func(v *mvcc.Version) bool) {
+	var done *mvcc.Version // whose key needs no further version
+	s.versions.AscendGreaterOrEqual(&mvcc.Version{Key: span.Start, Mod: mvcc.Latest}, func(v *mvcc.Version) bool {
 		if span.End != nil && bytes.Compare(v.Key, span.End) >= 0 {
 			return false
 		}
@@ -148,9 +153,9 @@ func (s *memState) visit(span Span, at Revision, fn func(v *Version) bool) {
 }
 
 // spanVersions returns every version of span, by key and newest first.
-func (s *memState) spanVersions(span Span) []*Version {
-	var all []*Version
-	s.versions.AscendGreaterOrEqual(&Version{Key: span.Start, Mod: Latest}, func(v *Version) bool {
+func (s *state) spanVersions(span mvcc.Span) []*mvcc.Version {
+	var all []*mvcc.Version
+	s.versions.AscendGreaterOrEqual(&mvcc.Version{Key: span.Start, Mod: mvcc.Latest}, func(v *mvcc.Version) bool {
 		if span.End != nil && bytes.Compare(v.Key, span.End) >= 0 {
 			return false
 		}
@@ -160,31 +165,58 @@ func (s *memState) spanVersions(span Span) []*Version {
 	return all
 }
 
-// Get implements Reader.
-func (s *MemStore) Get(key []byte, at Revision) (Version, bool, error) {
+// Get implements mvcc.Reader.
+func (s *Store) Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
 	found := s.newest(key, at)
 	if found == nil {
-		return Version{}, false, nil
+		return mvcc.Version{}, false, nil
 	}
-	return *found.clone(), true, nil
+	return *cloneVersion(found), true, nil
 }
 
-// Head implements HeadReader.
-func (s *MemStore) Head(key []byte, at Revision) (Version, bool, error) {
+// Head implements mvcc.Reader.
+func (s *Store) Head(key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
 	v := s.newest(key, at)
 	if v == nil {
-		return Version{}, false, nil
+		return mvcc.Version{}, false, nil
 	}
 	head := *v
 	head.Key, head.Value = key, nil
 	return head, true, nil
 }
 
+// GetEach implements mvcc.Reader.
+func (s *Store) GetEach(keys [][]byte, at mvcc.Revision, values bool, fn func(mvcc.Lookup) bool) error {
+	get := s.Head
+	if values {
+		get = s.Get
+	}
+	for _, key := range keys {
+		v, found, err := get(key, at)
+		if err != nil {
+			return err
+		}
+		var l mvcc.Lookup
+		if found {
+			l.Version = &v
+		}
+		if !fn(l) {
+			break
+		}
+	}
+	return nil
+}
+
+// StoredCount implements mvcc.CountingReader. The store keeps no counts, so the caller scans the whole span.
+func (s *Store) StoredCount(span mvcc.Span, _ mvcc.Revision) (n mvcc.KeyCount, end []byte, known bool) {
+	return n, span.End, false
+}
+
 // newest returns the shared version that Get finds, or nil.
-func (s *MemStore) newest(key []byte, at Revision) (found *Version) {
+func (s *Store) newest(key []byte, at mvcc.Revision) (found *mvcc.Version) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	s.live.versions.AscendGreaterOrEqual(&Version{Key: key, Mod: at}, func(v *Version) bool {
+	s.live.versions.AscendGreaterOrEqual(&mvcc.Version{Key: key, Mod: at}, func(v *mvcc.Version) bool {
 		if bytes.Equal(v.Key, key) {
 			found = v
 		}
@@ -193,11 +225,11 @@ func (s *MemStore) newest(key []byte, at Revision) (found *Version) {
 	return found
 }
 
-// Scan implements Reader. fn runs without the store's lock and may use the store.
-func (s *MemStore) Scan(span Span, at Revision, opts ScanOptions, fn func(v *Version) bool) error {
-	var found []*Version
+// Scan implements mvcc.Reader. fn runs without the store's lock and may use the store.
+func (s *Store) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn func(v *mvcc.Version) bool) error {
+	var found []*mvcc.Version
 	s.mu.RLock()
-	s.live.visit(span, at, func(v *Version) bool {
+	s.live.visit(span, at, func(v *mvcc.Version) bool {
 		if opts.Tombstones || !v.Tombstone() {
 			found = append(found, v)
 		}
@@ -216,22 +248,22 @@ func (s *MemStore) Scan(span Span, at Revision, opts ScanOptions, fn func(v *Ver
 	return nil
 }
 
-// Count implements Reader.
-func (s *MemStore) Count(span Span, at Revision) (int64, error) {
+// Count implements mvcc.Reader.
+func (s *Store) Count(span mvcc.Span, at mvcc.Revision) (int64, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.live.count(span, at), nil
 }
 
 // Positions returns the visible position of every group.
-func (s *MemStore) Positions() map[uint64][]byte {
+func (s *Store) Positions() map[uint64][]byte {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return maps.Clone(s.live.positions)
 }
 
 // Position returns the visible position of a group.
-func (s *MemStore) Position(group uint64) ([]byte, bool) {
+func (s *Store) Position(group uint64) ([]byte, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	p, ok := s.live.positions[group]
@@ -239,7 +271,7 @@ func (s *MemStore) Position(group uint64) ([]byte, bool) {
 }
 
 // DurablePositionsOf is DurablePosition for several groups. It never fails.
-func (s *MemStore) DurablePositionsOf(groups []uint64) (map[uint64][]byte, error) {
+func (s *Store) DurablePositionsOf(groups []uint64) (map[uint64][]byte, error) {
 	found := map[uint64][]byte{}
 	for _, g := range groups {
 		if p, ok := s.DurablePosition(g); ok {
@@ -250,7 +282,7 @@ func (s *MemStore) DurablePositionsOf(groups []uint64) (map[uint64][]byte, error
 }
 
 // DurablePosition returns the position of a group that a crash would come back to (D6).
-func (s *MemStore) DurablePosition(group uint64) ([]byte, bool) {
+func (s *Store) DurablePosition(group uint64) ([]byte, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	p, ok := s.disk.positions[group]
@@ -258,21 +290,21 @@ func (s *MemStore) DurablePosition(group uint64) ([]byte, bool) {
 }
 
 // LogicalBytes is the sum of LogicalSize over all versions.
-func (s *MemStore) LogicalBytes() int64 {
+func (s *Store) LogicalBytes() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.live.logical
 }
 
 // LiveKeys is the running count of live keys. Like the engine's, it takes versions at face value unless AddKeys corrects it.
-func (s *MemStore) LiveKeys() int64 {
+func (s *Store) LiveKeys() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.live.keys
 }
 
 // Flush makes everything visible durable.
-func (s *MemStore) Flush() {
+func (s *Store) Flush() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.disk = s.live.clone()
@@ -280,42 +312,42 @@ func (s *MemStore) Flush() {
 
 // Crash returns what a restart after a crash finds: the state at the last Flush, whole batches
 // only. The old store stays usable by whoever still holds it, and shares nothing mutable.
-func (s *MemStore) Crash() *MemStore {
+func (s *Store) Crash() *Store {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &MemStore{live: s.disk.clone(), disk: s.disk.clone()}
+	return &Store{live: s.disk.clone(), disk: s.disk.clone()}
 }
 
-// NewBatch implements Store.
-func (s *MemStore) NewBatch() Batch { return &memBatch{s: s} }
+// NewBatch implements mvcc.Store.
+func (s *Store) NewBatch() mvcc.Batch { return &batch{s: s} }
 
-// memBatch collects writes; it belongs to one goroutine until Commit.
-type memBatch struct {
-	s         *MemStore
-	versions  []*Version
-	records   []memRecord
+// batch collects writes; it belongs to one goroutine until Commit.
+type batch struct {
+	s         *Store
+	versions  []*mvcc.Version
+	records   []record
 	positions map[uint64][]byte
 	keys      int64 // sum of AddKeys
 	done      bool
 }
 
-func (b *memBatch) Put(v *Version) error {
+func (b *batch) Put(v *mvcc.Version) error {
 	if b.done {
-		return ErrBatchDone
+		return mvcc.ErrBatchDone
 	}
 	if err := v.Check(); err != nil {
 		return err
 	}
-	b.versions = append(b.versions, v.clone())
+	b.versions = append(b.versions, cloneVersion(v))
 	return nil
 }
 
-// AddKeys implements KeyCounter.
-func (b *memBatch) AddKeys(n int64) { b.keys += n }
+// AddKeys implements mvcc.Batch.
+func (b *batch) AddKeys(n int64) { b.keys += n }
 
-func (b *memBatch) SetPosition(group uint64, position []byte) error {
+func (b *batch) SetPosition(group uint64, position []byte) error {
 	if b.done {
-		return ErrBatchDone
+		return mvcc.ErrBatchDone
 	}
 	if b.positions == nil {
 		b.positions = make(map[uint64][]byte, 1)
@@ -324,8 +356,8 @@ func (b *memBatch) SetPosition(group uint64, position []byte) error {
 	return nil
 }
 
-// DeletePosition implements PositionDeleter.
-func (b *memBatch) DeletePosition(group uint64) error {
+// DeletePosition implements mvcc.Batch.
+func (b *batch) DeletePosition(group uint64) error {
 	if err := b.SetPosition(group, nil); err != nil {
 		return err
 	}
@@ -334,9 +366,9 @@ func (b *memBatch) DeletePosition(group uint64) error {
 }
 
 // Commit makes the batch visible. After ErrSlotTaken a part of it may be; the caller stops then.
-func (b *memBatch) Commit() error {
+func (b *batch) Commit() error {
 	if b.done {
-		return ErrBatchDone
+		return mvcc.ErrBatchDone
 	}
 	b.done = true
 	b.s.mu.Lock()
@@ -360,22 +392,22 @@ func (b *memBatch) Commit() error {
 	return nil
 }
 
-func (b *memBatch) Close() error {
+func (b *batch) Close() error {
 	b.done = true
 	b.versions, b.records, b.positions = nil, nil, nil
 	return nil
 }
 
 // String prints the visible state, one version a line, then the records and the positions.
-func (s *MemStore) String() string {
+func (s *Store) String() string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	var b bytes.Buffer
-	s.live.versions.Ascend(func(v *Version) bool {
+	s.live.versions.Ascend(func(v *mvcc.Version) bool {
 		fmt.Fprintln(&b, v)
 		return true
 	})
-	s.live.records.Ascend(func(r memRecord) bool {
+	s.live.records.Ascend(func(r record) bool {
 		fmt.Fprintf(&b, "record %v: %q\n", r.key, r.value)
 		return true
 	})

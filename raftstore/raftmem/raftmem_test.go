@@ -1,4 +1,4 @@
-package raftstore
+package raftmem
 
 import (
 	"math"
@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/raftstore"
 	"braid/raftstore/wal"
 	"braid/raftstore/wal/walmem"
 )
@@ -29,9 +30,9 @@ func sizedEntry(index uint64, bytes int) []*raftpb.Entry {
 	return []*raftpb.Entry{{Index: new(index), Term: new(uint64(1)), Data: make([]byte, bytes)}}
 }
 
-func TestMemLogTailMatchesWAL(t *testing.T) {
-	stored, model := openWAL(t).Group(2), NewMemLog()
-	for _, log := range []LogStore{stored, model} {
+func TestTailMatchesWAL(t *testing.T) {
+	stored, model := openWAL(t).Group(2), NewLog()
+	for _, log := range []raftstore.LogStore{stored, model} {
 		for i, kilobytes := range []int{1, 1, 3, 0, 2, 1, 5, 1} {
 			log.Append(&wal.Record{Entries: sizedEntry(uint64(i+1), 1000*kilobytes)})
 		}
@@ -51,13 +52,13 @@ func TestMemLogTailMatchesWAL(t *testing.T) {
 
 func TestKickWritesDeferredRecordsOfAllGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log, disk := openWAL(t), NewMemDisk()
+		log, disk := openWAL(t), NewDisk()
 		for _, c := range []struct {
-			kicked kicker
-			groups []LogStore
+			kicked raftstore.LogStore
+			groups []raftstore.LogStore
 		}{
-			{log.Group(2), []LogStore{log.Group(2), log.Group(3)}},
-			{disk.Log(2), []LogStore{disk.Log(2), disk.Log(3)}},
+			{log.Group(2), []raftstore.LogStore{log.Group(2), log.Group(3)}},
+			{disk.Log(2), []raftstore.LogStore{disk.Log(2), disk.Log(3)}},
 		} {
 			var done atomic.Int32
 			for _, g := range c.groups {
@@ -76,9 +77,9 @@ func TestKickWritesDeferredRecordsOfAllGroups(t *testing.T) {
 	})
 }
 
-func TestMemDiskPriority(t *testing.T) {
+func TestDiskPriority(t *testing.T) {
 	for _, shared := range []bool{false, true} {
-		disk := NewMemDisk()
+		disk := NewDisk()
 		disk.SetPriority(1)
 		disk.SharedFsync(shared)
 		disk.Log(2).Append(&wal.Record{Entries: sizedEntry(1, 0)})

@@ -1,4 +1,5 @@
-package raftstore
+// Package raftmem holds Raft logs in memory, with the durability of a disk, for the simulator and for tests.
+package raftmem
 
 import (
 	"cmp"
@@ -11,39 +12,39 @@ import (
 	"braid/raftstore/wal"
 )
 
-// MemDisk is the physical log of a simulated store: the records of all its groups in one order.
+// Disk is the physical log of a simulated store: the records of all its groups in one order.
 // What is appended is visible at once; Flush makes a prefix of the order durable, Crash keeps
 // only that. It is not safe for concurrent use.
-type MemDisk struct {
-	logs  map[raftid.GroupID]*MemLog
-	queue []memRecord // appended, not durable, in the order of writing
+type Disk struct {
+	logs  map[raftid.GroupID]*Log
+	queue []queued // appended, not durable, in the order of writing
 
-	appended uint64  // records so far
-	priority *MemLog // its records are written first, unless shared
+	appended uint64 // records so far
+	priority *Log   // its records are written first, unless shared
 	shared   bool
 }
 
-type memRecord struct {
-	log   *MemLog
+type queued struct {
+	log   *Log
 	rec   *wal.Record
 	order uint64 // of Append
 }
 
-// NewMemDisk returns an empty disk.
-func NewMemDisk() *MemDisk { return &MemDisk{logs: make(map[raftid.GroupID]*MemLog)} }
+// NewDisk returns an empty disk.
+func NewDisk() *Disk { return &Disk{logs: make(map[raftid.GroupID]*Log)} }
 
 // Log returns a group's log, empty when new.
-func (d *MemDisk) Log(id raftid.GroupID) *MemLog {
+func (d *Disk) Log(id raftid.GroupID) *Log {
 	l := d.logs[id]
 	if l == nil {
-		l = &MemLog{disk: d}
+		l = &Log{disk: d}
 		d.logs[id] = l
 	}
 	return l
 }
 
 // Groups returns the groups that have a log, in no particular order.
-func (d *MemDisk) Groups() []raftid.GroupID {
+func (d *Disk) Groups() []raftid.GroupID {
 	ids := make([]raftid.GroupID, 0, len(d.logs))
 	for id := range d.logs {
 		ids = append(ids, id)
@@ -52,35 +53,35 @@ func (d *MemDisk) Groups() []raftid.GroupID {
 }
 
 // SetPriority writes a group's records before all others, as wal.Log.SetPriority does. A crash ends that.
-func (d *MemDisk) SetPriority(id raftid.GroupID) {
+func (d *Disk) SetPriority(id raftid.GroupID) {
 	d.priority = d.Log(id)
 	d.requeue()
 }
 
 // SharedFsync suspends the priority while it is on, as wal.Log.SharedFsync does.
-func (d *MemDisk) SharedFsync(on bool) {
+func (d *Disk) SharedFsync(on bool) {
 	d.shared = on
 	d.requeue()
 }
 
-func (d *MemDisk) requeue() {
-	rank := func(q memRecord) int {
+func (d *Disk) requeue() {
+	rank := func(q queued) int {
 		if q.log == d.priority && !d.shared {
 			return 0
 		}
 		return 1
 	}
-	slices.SortFunc(d.queue, func(a, b memRecord) int {
+	slices.SortFunc(d.queue, func(a, b queued) int {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.order, b.order))
 	})
 }
 
 // Pending is the number of records that are not durable.
-func (d *MemDisk) Pending() int { return len(d.queue) }
+func (d *Disk) Pending() int { return len(d.queue) }
 
 // Flush makes the first n queued records durable (all when n is negative) and then calls their Done in
 // order.
-func (d *MemDisk) Flush(n int) {
+func (d *Disk) Flush(n int) {
 	if n < 0 || n > len(d.queue) {
 		n = len(d.queue)
 	}
@@ -98,51 +99,55 @@ func (d *MemDisk) Flush(n int) {
 
 // Crash returns the disk as a restart would find it: what was flushed. The old disk must not be
 // used any more.
-func (d *MemDisk) Crash() *MemDisk {
-	n := NewMemDisk()
+func (d *Disk) Crash() *Disk {
+	n := NewDisk()
 	for id, l := range d.logs {
-		n.logs[id] = &MemLog{disk: n, visible: l.durable.clone(), durable: l.durable.clone()}
+		n.logs[id] = &Log{disk: n, visible: l.durable.clone(), durable: l.durable.clone()}
 	}
 	return n
 }
 
-// MemLog is one group's log on a MemDisk.
-type MemLog struct {
-	disk             *MemDisk
-	visible, durable memState
+// Log is one group's log on a Disk.
+type Log struct {
+	disk             *Disk
+	visible, durable state
 }
 
-// NewMemLog returns an empty log on a disk of its own.
-func NewMemLog() *MemLog { return NewMemDisk().Log(0) }
+// NewLog returns an empty log on a disk of its own.
+func NewLog() *Log { return NewDisk().Log(0) }
 
-// Flush makes the n oldest records of the log's disk durable, see MemDisk.Flush.
-func (l *MemLog) Flush(n int) { l.disk.Flush(n) }
+// Flush makes the n oldest records of the log's disk durable, see Disk.Flush.
+func (l *Log) Flush(n int) { l.disk.Flush(n) }
 
 // Crash returns the log as a restart would find it. Only for a log on a disk of its own.
-func (l *MemLog) Crash() *MemLog {
-	n := NewMemDisk()
+func (l *Log) Crash() *Log {
+	n := NewDisk()
 	for id, old := range l.disk.logs {
 		if old == l {
-			n.logs[id] = &MemLog{disk: n, visible: l.durable.clone(), durable: l.durable.clone()}
+			n.logs[id] = &Log{disk: n, visible: l.durable.clone(), durable: l.durable.clone()}
 			return n.logs[id]
 		}
 	}
-	panic("raftstore: log is not on its disk")
+	panic("raftmem: log is not on its disk")
 }
 
-// Append implements LogStore.
-func (l *MemLog) Append(rec *wal.Record) {
+// Durable returns a read-only view of what a crash would keep.
+func (l *Log) Durable() *Log { return &Log{visible: l.durable} }
+
+// Append implements raftstore.LogStore.
+func (l *Log) Append(rec *wal.Record) {
 	l.visible.apply(rec)
 	d := l.disk
 	d.appended++
-	d.queue = append(d.queue, memRecord{log: l, rec: rec, order: d.appended})
+	d.queue = append(d.queue, queued{log: l, rec: rec, order: d.appended})
 	if l == d.priority {
 		d.requeue()
 	}
 }
 
-// Kick writes the disk's deferred records, and those before them. The write ends before Kick returns.
-func (l *MemLog) Kick() {
+// Kick implements raftstore.LogStore. It writes the disk's deferred records, and those before them. The write
+// ends before Kick returns.
+func (l *Log) Kick() {
 	for i, q := range slices.Backward(l.disk.queue) {
 		if q.rec.Deferred {
 			l.disk.Flush(i + 1)
@@ -151,8 +156,8 @@ func (l *MemLog) Kick() {
 	}
 }
 
-// TailWithin returns how many of the entries that end at index last fit into both limits.
-func (l *MemLog) TailWithin(last, maxEntries, maxBytes uint64) (n uint64) {
+// TailWithin implements raftstore.LogStore.
+func (l *Log) TailWithin(last, maxEntries, maxBytes uint64) (n uint64) {
 	s := &l.visible
 	var size uint64
 	for i := min(last, s.last()); i > s.start.Index && n < maxEntries; i-- {
@@ -165,35 +170,35 @@ func (l *MemLog) TailWithin(last, maxEntries, maxBytes uint64) (n uint64) {
 	return n
 }
 
-// Hard implements LogStore.
-func (l *MemLog) Hard() wal.HardState { return l.visible.hard }
+// Hard implements raftstore.LogStore.
+func (l *Log) Hard() wal.HardState { return l.visible.hard }
 
-// FirstIndex implements LogStore.
-func (l *MemLog) FirstIndex() uint64 { return l.visible.start.Index + 1 }
+// FirstIndex implements raftstore.LogStore.
+func (l *Log) FirstIndex() uint64 { return l.visible.start.Index + 1 }
 
-// LastIndex implements LogStore.
-func (l *MemLog) LastIndex() uint64 { return l.visible.last() }
+// LastIndex implements raftstore.LogStore.
+func (l *Log) LastIndex() uint64 { return l.visible.last() }
 
-// TermAt implements LogStore.
-func (l *MemLog) TermAt(i uint64) (uint64, bool) { return l.visible.termAt(i) }
+// TermAt implements raftstore.LogStore.
+func (l *Log) TermAt(i uint64) (uint64, bool) { return l.visible.termAt(i) }
 
-// Checkpoint implements LogStore.
-func (l *MemLog) Checkpoint() *wal.Checkpoint { return l.visible.checkpoint }
+// Checkpoint implements raftstore.LogStore.
+func (l *Log) Checkpoint() *wal.Checkpoint { return l.visible.checkpoint }
 
-// Start implements LogStore.
-func (l *MemLog) Start() wal.Position { return l.visible.start }
+// Start implements raftstore.LogStore.
+func (l *Log) Start() wal.Position { return l.visible.start }
 
-// DurableIndex implements LogStore.
-func (l *MemLog) DurableIndex() uint64 { return l.durable.last() }
+// DurableIndex implements raftstore.LogStore.
+func (l *Log) DurableIndex() uint64 { return l.durable.last() }
 
 // Destroyed returns the replicas that left a tombstone.
-func (l *MemLog) Destroyed() []raftid.ReplicaID { return l.visible.destroyed }
+func (l *Log) Destroyed() []raftid.ReplicaID { return l.visible.destroyed }
 
-// Entries implements LogStore.
-func (l *MemLog) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
+// Entries implements raftstore.LogStore.
+func (l *Log) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
 	s := &l.visible
 	if lo > hi || lo <= s.start.Index || hi > s.last()+1 {
-		return nil, fmt.Errorf("raftstore: entries [%d, %d) are outside the log (%d, %d]", lo, hi, s.start.Index, s.last())
+		return nil, fmt.Errorf("raftmem: entries [%d, %d) are outside the log (%d, %d]", lo, hi, s.start.Index, s.last())
 	}
 	var size uint64
 	end := lo
@@ -214,8 +219,8 @@ func (l *MemLog) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
 // entryOverheadBytes is what an entry counts beside its data where sizes are estimated.
 const entryOverheadBytes = 16
 
-// memState is a log's content; entries[i] has index start.Index+1+i.
-type memState struct {
+// state is a log's content; entries[i] has index start.Index+1+i.
+type state struct {
 	start      wal.Position
 	entries    []*raftpb.Entry
 	hard       wal.HardState
@@ -223,11 +228,11 @@ type memState struct {
 	destroyed  []raftid.ReplicaID
 }
 
-func (s *memState) last() uint64 { return s.start.Index + uint64(len(s.entries)) }
+func (s *state) last() uint64 { return s.start.Index + uint64(len(s.entries)) }
 
-func (s *memState) entry(i uint64) *raftpb.Entry { return s.entries[i-s.start.Index-1] }
+func (s *state) entry(i uint64) *raftpb.Entry { return s.entries[i-s.start.Index-1] }
 
-func (s *memState) termAt(i uint64) (uint64, bool) {
+func (s *state) termAt(i uint64) (uint64, bool) {
 	switch {
 	case i == s.start.Index:
 		return s.start.Term, true
@@ -237,7 +242,7 @@ func (s *memState) termAt(i uint64) (uint64, bool) {
 	return s.entry(i).GetTerm(), true
 }
 
-func (s *memState) clone() memState {
+func (s *state) clone() state {
 	c := *s
 	c.entries = append([]*raftpb.Entry(nil), s.entries...)
 	c.destroyed = append([]raftid.ReplicaID(nil), s.destroyed...)
@@ -245,7 +250,7 @@ func (s *memState) clone() memState {
 }
 
 // apply performs one record, its parts in the order of the fields.
-func (s *memState) apply(rec *wal.Record) {
+func (s *state) apply(rec *wal.Record) {
 	if rec.Destroy != 0 {
 		s.destroyed = append(s.destroyed, rec.Destroy)
 		s.start, s.entries, s.hard, s.checkpoint = wal.Position{}, nil, wal.HardState{}, nil
@@ -260,7 +265,7 @@ func (s *memState) apply(rec *wal.Record) {
 	if len(rec.Entries) > 0 {
 		first := rec.Entries[0].GetIndex()
 		if first <= s.start.Index || first > s.last()+1 {
-			panic(fmt.Sprintf("raftstore: append at %d leaves a hole in the log (%d, %d]", first, s.start.Index, s.last()))
+			panic(fmt.Sprintf("raftmem: append at %d leaves a hole in the log (%d, %d]", first, s.start.Index, s.last()))
 		}
 		keep := first - s.start.Index - 1
 		s.entries = append(s.entries[:keep], rec.Entries...)
@@ -271,13 +276,13 @@ func (s *memState) apply(rec *wal.Record) {
 	if rec.Truncate > s.start.Index {
 		term, ok := s.termAt(rec.Truncate)
 		if !ok {
-			panic(fmt.Sprintf("raftstore: truncation at %d is outside the log (%d, %d]", rec.Truncate, s.start.Index, s.last()))
+			panic(fmt.Sprintf("raftmem: truncation at %d is outside the log (%d, %d]", rec.Truncate, s.start.Index, s.last()))
 		}
 		s.truncate(wal.Position{Index: rec.Truncate, Term: term})
 	}
 }
 
-func (s *memState) truncate(at wal.Position) {
+func (s *state) truncate(at wal.Position) {
 	switch {
 	case at.Index <= s.start.Index:
 	case at.Index > s.last():

@@ -1,4 +1,4 @@
-package mvcc
+package mvccmem
 
 import (
 	"bytes"
@@ -6,43 +6,37 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+
+	"braid/mvcc"
 )
 
-// GCStats says what one collection did.
-type GCStats struct {
-	Visited  int64 // revision index records looked at
-	Removed  int64 // versions removed, tombstones included
-	Bytes    int64 // LogicalSize of what was removed
-	Complete bool  // the walk reached its end
-}
-
-// MemSpan is the content of a span at one moment, as a Go value: what a region snapshot is to the
+// SpanState is the content of a span at one moment, as a Go value: what a region snapshot is to the
 // simulator. It is immutable.
-type MemSpan struct {
-	Span     Span
-	versions []*Version
-	records  []memRecord
+type SpanState struct {
+	Span     mvcc.Span
+	versions []*mvcc.Version
+	records  []record
 	bare     bool // without index records
 }
 
 // WithoutIndex is the same state as rule R2 forbids it to travel: its revisions have no index
 // records. For tests that show that this is noticed.
-func (m *MemSpan) WithoutIndex() *MemSpan {
-	return &MemSpan{Span: m.Span, versions: m.versions, records: m.records, bare: true}
+func (m *SpanState) WithoutIndex() *SpanState {
+	return &SpanState{Span: m.Span, versions: m.versions, records: m.records, bare: true}
 }
 
 // All yields the versions by key, newest first. They must not be changed.
-func (m *MemSpan) All() iter.Seq[*Version] { return slices.Values(m.versions) }
+func (m *SpanState) All() iter.Seq[*mvcc.Version] { return slices.Values(m.versions) }
 
 // Len is the number of versions.
-func (m *MemSpan) Len() int { return len(m.versions) }
+func (m *SpanState) Len() int { return len(m.versions) }
 
 // ExportSpan pins every version of span together with the visible position of a group.
-func (s *MemStore) ExportSpan(group uint64, span Span) (data *MemSpan, position []byte) {
+func (s *Store) ExportSpan(group uint64, span mvcc.Span) (data *SpanState, position []byte) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	data = &MemSpan{Span: span, versions: s.live.spanVersions(span)}
-	for _, kind := range RecordKinds {
+	data = &SpanState{Span: span, versions: s.live.spanVersions(span)}
+	for _, kind := range mvcc.RecordKinds {
 		data.records = append(data.records, s.live.spanRecords(kind, span)...)
 	}
 	return data, s.live.positions[group]
@@ -62,7 +56,7 @@ const (
 
 // ImportSpan replaces a span and a group's position in one step. Only Flush, ImportSpan, Flush is
 // the order that rule D3 allows; InstallSpan does that.
-func (s *MemStore) ImportSpan(group uint64, data *MemSpan, position []byte, kind ImportKind) error {
+func (s *Store) ImportSpan(group uint64, data *SpanState, position []byte, kind ImportKind) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.live.replace(group, data, position); err != nil {
@@ -76,7 +70,7 @@ func (s *MemStore) ImportSpan(group uint64, data *MemSpan, position []byte, kind
 
 // InstallSpan replaces a span and a group's position durably, as rule D3 demands: what was
 // applied before is flushed first, and the import is durable when InstallSpan returns.
-func (s *MemStore) InstallSpan(group uint64, data *MemSpan, position []byte) error {
+func (s *Store) InstallSpan(group uint64, data *SpanState, position []byte) error {
 	s.Flush()
 	if err := s.ImportSpan(group, data, position, ImportVolatile); err != nil {
 		return err
@@ -87,7 +81,7 @@ func (s *MemStore) InstallSpan(group uint64, data *MemSpan, position []byte) err
 
 // Drop durably removes a span and the positions of some groups. If there is nothing to remove it flushes nothing
 // and returns false. It never fails.
-func (s *MemStore) Drop(span Span, groups ...uint64) (dropped bool, err error) {
+func (s *Store) Drop(span mvcc.Span, groups ...uint64) (dropped bool, err error) {
 	s.mu.Lock()
 	dropped = s.live.clearSpan(span)
 	for _, g := range groups {
@@ -104,13 +98,13 @@ func (s *MemStore) Drop(span Span, groups ...uint64) (dropped bool, err error) {
 }
 
 // clearSpan removes the versions and records of a span, and reports whether there were any.
-func (s *memState) clearSpan(span Span) (found bool) {
-	s.keys -= s.count(span, Latest)
+func (s *state) clearSpan(span mvcc.Span) (found bool) {
+	s.keys -= s.count(span, mvcc.Latest)
 	for _, v := range s.spanVersions(span) {
 		s.remove(v)
 		found = true
 	}
-	for _, kind := range RecordKinds {
+	for _, kind := range mvcc.RecordKinds {
 		for _, r := range s.spanRecords(kind, span) {
 			s.records.Delete(r)
 			found = true
@@ -119,7 +113,7 @@ func (s *memState) clearSpan(span Span) (found bool) {
 	return found
 }
 
-func (s *memState) replace(group uint64, data *MemSpan, position []byte) error {
+func (s *state) replace(group uint64, data *SpanState, position []byte) error {
 	s.clearSpan(data.Span)
 	for _, v := range data.versions {
 		if err := s.put(v); err != nil {
@@ -129,7 +123,7 @@ func (s *memState) replace(group uint64, data *MemSpan, position []byte) error {
 			s.events.Delete(v)
 		}
 	}
-	s.keys += s.count(data.Span, Latest)
+	s.keys += s.count(data.Span, mvcc.Latest)
 	for _, r := range data.records {
 		s.setRecord(r)
 	}
@@ -141,12 +135,12 @@ func (s *memState) replace(group uint64, data *MemSpan, position []byte) error {
 // key, the newest version <= to, unless that is a tombstone below `to`; a tombstone exactly at
 // `to` stays. `from` is where the last complete collection ended: nothing below it is superseded
 // but by a record in [from, to].
-func (s *MemStore) GC(span Span, from, to Revision) GCStats {
+func (s *Store) GC(span mvcc.Span, from, to mvcc.Revision) mvcc.GCStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := GCStats{Complete: true}
-	var dead []*Version
-	s.live.events.AscendGreaterOrEqual(&Version{Mod: from}, func(e *Version) bool {
+	st := mvcc.GCStats{Complete: true}
+	var dead []*mvcc.Version
+	s.live.events.AscendGreaterOrEqual(&mvcc.Version{Mod: from}, func(e *mvcc.Version) bool {
 		if e.Mod > to {
 			return false
 		}
@@ -155,7 +149,7 @@ func (s *MemStore) GC(span Span, from, to Revision) GCStats {
 		}
 		st.Visited++
 		first := true
-		s.live.versions.AscendGreaterOrEqual(&Version{Key: e.Key, Mod: to}, func(v *Version) bool {
+		s.live.versions.AscendGreaterOrEqual(&mvcc.Version{Key: e.Key, Mod: to}, func(v *mvcc.Version) bool {
 			if !bytes.Equal(v.Key, e.Key) || (first && v.Mod != e.Mod) {
 				return false // the walk meets the key again at its newest version <= to
 			}
@@ -175,11 +169,28 @@ func (s *MemStore) GC(span Span, from, to Revision) GCStats {
 	return st
 }
 
-// Events implements Reader.
-func (s *MemStore) Events(_ context.Context, from, to Revision, span Span, fn func(v *Version) error) error {
-	var found []*Version
+// GCRanges is GC for several ranges. It calls pace first.
+func (s *Store) GCRanges(_ context.Context, ranges []mvcc.GCRange, pace func() error) (total mvcc.GCStats, err error) {
+	if err := pace(); err != nil {
+		return total, err
+	}
+	for _, r := range ranges {
+		if !r.Abandoned {
+			st := s.GC(r.Span, r.From, r.To)
+			total.Visited += st.Visited
+			total.Removed += st.Removed
+			total.Bytes += st.Bytes
+		}
+	}
+	total.Complete = true
+	return total, nil
+}
+
+// Events implements mvcc.Reader.
+func (s *Store) Events(_ context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(v *mvcc.Version) error) error {
+	var found []*mvcc.Version
 	s.mu.RLock()
-	s.live.events.AscendGreaterOrEqual(&Version{Mod: from}, func(e *Version) bool {
+	s.live.events.AscendGreaterOrEqual(&mvcc.Version{Mod: from}, func(e *mvcc.Version) bool {
 		if e.Mod > to {
 			return false
 		}
@@ -199,14 +210,14 @@ func (s *MemStore) Events(_ context.Context, from, to Revision, span Span, fn fu
 
 // EventsBetween is Events for the positions in [from, to). It stops early after recordsMax index records, which
 // include those of other spans, and returns where it ended.
-func (s *MemStore) EventsBetween(_ context.Context, from, to EventID, span Span, recordsMax int, fn func(*Version) error) (EventID, error) {
+func (s *Store) EventsBetween(_ context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
 	if span.Empty() {
 		return to, nil
 	}
-	var found []*Version
+	var found []*mvcc.Version
 	records := 0
 	s.mu.RLock()
-	s.live.events.AscendRange(&Version{Mod: from.Rev, Sub: from.Sub}, &Version{Mod: to.Rev, Sub: to.Sub}, func(e *Version) bool {
+	s.live.events.AscendRange(&mvcc.Version{Mod: from.Rev, Sub: from.Sub}, &mvcc.Version{Mod: to.Rev, Sub: to.Sub}, func(e *mvcc.Version) bool {
 		if records >= recordsMax {
 			to = e.ID()
 			return false
@@ -228,17 +239,17 @@ func (s *MemStore) EventsBetween(_ context.Context, from, to EventID, span Span,
 
 // CheckIndex verifies that the revision index and the versions hold the same events (R3), in the
 // visible and in the durable state.
-func (s *MemStore) CheckIndex() error {
+func (s *Store) CheckIndex() error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, st := range []*memState{&s.live, &s.disk} {
+	for _, st := range []*state{&s.live, &s.disk} {
 		if n, m := st.versions.Len(), st.events.Len(); n != m {
-			return fmt.Errorf("mvcc: %d versions, %d index records", n, m)
+			return fmt.Errorf("mvccmem: %d versions, %d index records", n, m)
 		}
 		var err error
-		st.versions.Ascend(func(v *Version) bool {
+		st.versions.Ascend(func(v *mvcc.Version) bool {
 			if e, ok := st.events.Get(v); !ok || e != v {
-				err = fmt.Errorf("mvcc: %v has no index record", v)
+				err = fmt.Errorf("mvccmem: %v has no index record", v)
 			}
 			return err == nil
 		})
@@ -250,10 +261,10 @@ func (s *MemStore) CheckIndex() error {
 }
 
 // Within returns the part of m that lies in span.
-func (m *MemSpan) Within(span Span) *MemSpan {
-	return &MemSpan{
+func (m *SpanState) Within(span mvcc.Span) *SpanState {
+	return &SpanState{
 		Span: m.Span.Intersect(span), bare: m.bare,
-		versions: slices.DeleteFunc(slices.Clone(m.versions), func(v *Version) bool { return !span.Contains(v.Key) }),
-		records:  slices.DeleteFunc(slices.Clone(m.records), func(r memRecord) bool { return !span.Contains(r.key.At) }),
+		versions: slices.DeleteFunc(slices.Clone(m.versions), func(v *mvcc.Version) bool { return !span.Contains(v.Key) }),
+		records:  slices.DeleteFunc(slices.Clone(m.records), func(r record) bool { return !span.Contains(r.key.At) }),
 	}
 }
