@@ -65,8 +65,7 @@ func (c Control) String() string {
 	return fmt.Sprintf("%d->%d %s term:%d last:%d/%d", c.From, c.To, name, c.Term, c.Index, c.LogTerm)
 }
 
-// controlFields is how many numbers a control has on the wire. Builds that know only cluster level 1
-// accept exactly six; they never poll, so they get no responses.
+// controlFields is how many numbers a control has on the wire.
 func controlFields(kind ControlKind) int {
 	if kind == ControlPollResponse {
 		return 8

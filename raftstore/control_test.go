@@ -6,7 +6,7 @@ import (
 	"braid/raftstore/raftwire"
 )
 
-// TestControlEncoding also checks that what a level 1 build may receive has the six fields that it requires.
+// TestControlEncoding also checks that all but a poll response have the six fields that release 0.8 requires.
 func TestControlEncoding(t *testing.T) {
 	for kind := ControlQuiesce; kind <= ControlNeedCandidateState; kind++ {
 		want := Control{Kind: kind, From: 1, To: 2, Term: 3, Index: 400, LogTerm: 5}

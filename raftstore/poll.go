@@ -18,7 +18,7 @@ type ReplicaState uint8
 const (
 	// StateUnknown: the replica has not responded.
 	StateUnknown ReplicaState = iota
-	// StateMissing: it waits for a snapshot. Releases up to 0.5 also report this while they install one.
+	// StateMissing: it waits for a snapshot.
 	StateMissing
 	// StateUnflushed: it has state that a crash could lose.
 	StateUnflushed

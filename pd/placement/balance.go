@@ -17,7 +17,7 @@ func (s *scheduler) ranked(d dimension) []*storeState {
 
 // balanceReplicas moves replicas from stores above their share of load or bytes to stores below it.
 func (s *scheduler) balanceReplicas() {
-	if !s.canMove() || !s.settled() {
+	if !s.settled() {
 		return
 	}
 	for _, d := range replicaDimensions {

@@ -21,7 +21,6 @@ const (
 
 // clientLoad is what a store's own clients ask of it. Unlike CPU time, that does not depend on what it holds or leads.
 type clientLoad struct {
-	known  bool    // releases through 0.6 do not report it
 	latest float64 // requests per second
 	rate   float64 // the same, smoothed
 	// surplus is the work for clients beyond clientBand, as a multiple of the work for all regions. It changes rarely,
@@ -31,7 +30,6 @@ type clientLoad struct {
 }
 
 func (c *clientLoad) observe(demand *statspb.ClientDemand) {
-	c.known = demand != nil
 	c.latest = float64(demand.GetRequests()) + float64(demand.GetWatchResponses())/responsesPerRequest
 }
 
@@ -74,7 +72,7 @@ func (skew *clientSkew) assess(s *scheduler, stores []*storeState) {
 		st.clients.surplus, st.clients.room = inForce[i], rooms[i]
 	}
 	skew.on = slices.Min(rooms) < 1
-	skew.replicas = s.canMove() && len(stores) > s.votersWanted(raftid.FirstRegion)
+	skew.replicas = len(stores) > s.votersWanted(raftid.FirstRegion)
 }
 
 // outdates reports whether rooms differ enough from the old ones, or have become equal.
@@ -83,16 +81,12 @@ func outdates(rooms, old []float64) bool {
 	return !slices.EqualFunc(rooms, old, near) || slices.Min(rooms) == 1 && slices.Min(old) < 1
 }
 
-// surpluses returns each store's surplus at some client rates, given the work for all regions. There is none unless all
-// stores report their clients.
+// surpluses returns each store's surplus at some client rates, given the work for all regions.
 func surpluses(stores []*storeState, rates []float64, regionWork float64) []float64 {
 	surpluses := make([]float64, len(stores))
 	var mean float64
-	for i, st := range stores {
-		if !st.clients.known {
-			return surpluses
-		}
-		mean += rates[i] / float64(len(stores))
+	for _, rate := range rates {
+		mean += rate / float64(len(stores))
 	}
 	for i, st := range stores {
 		// Clients cost CPU. A surplus outlasts the pressure on it, since the lower share is what has ended that.

@@ -13,21 +13,17 @@ import (
 
 // clientDemand makes half of a store's client load from watches, and adds up to 15% of noise.
 func (w *world) clientDemand(store raftid.StoreID, swing float64) *statspb.ClientDemand {
-	rate, known := w.clients(store)
-	if !known {
-		return nil
-	}
-	half := float32(rate * swing * (0.85 + 0.3*w.rng.Float64()) / 2)
+	half := float32(w.clients(store) * swing * (0.85 + 0.3*w.rng.Float64()) / 2)
 	return &statspb.ClientDemand{Requests: half, WatchResponses: responsesPerRequest * half}
 }
 
 // clientsOn divides requests among some stores.
-func clientsOn(total float64, stores ...raftid.StoreID) func(raftid.StoreID) (float64, bool) {
-	return func(store raftid.StoreID) (float64, bool) {
+func clientsOn(total float64, stores ...raftid.StoreID) func(raftid.StoreID) float64 {
+	return func(store raftid.StoreID) float64 {
 		if !slices.Contains(stores, store) {
-			return 0, true
+			return 0
 		}
-		return total / float64(len(stores)), true
+		return total / float64(len(stores))
 	}
 }
 
@@ -79,15 +75,11 @@ func TestLoadLeavesStoresWithManyClients(t *testing.T) {
 }
 
 func TestClientsThatMoveNothing(t *testing.T) {
-	for name, clients := range map[string]func(raftid.StoreID) (float64, bool){
+	for name, clients := range map[string]func(raftid.StoreID) float64{
 		"even":                  clientsOn(30_000, 1, 2, 3, 4, 5, 6, 7, 8, 9),
-		"nearly even":           func(store raftid.StoreID) (float64, bool) { return 3000 + 300*float64(store%3), true },
+		"nearly even":           func(store raftid.StoreID) float64 { return 3000 + 300*float64(store%3) },
 		"all but the PD leader": clientsOn(30_000, 2, 3, 4, 5, 6, 7, 8, 9),
 		"few":                   clientsOn(80, 2),
-		"one store does not report": func(store raftid.StoreID) (float64, bool) {
-			rate, _ := clientsOn(30_000, 2, 3)(store)
-			return rate, store != 7
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, 9, 1, simRegion{bytes: 10 << 20, load: Load{Writes: 20_000}})
@@ -96,8 +88,8 @@ func TestClientsThatMoveNothing(t *testing.T) {
 			w.expectQuiet(5 * time.Minute)
 			status, _ := w.memory.Status()
 			for _, st := range status.Stores {
-				if rate, known := clients(st.ID); known != (st.ClientLoad != nil) || known && (*st.ClientLoad < rate/2 || *st.ClientLoad > 2*rate) {
-					t.Errorf("store %v shows the client load %v, want about %v (known: %t)", st.ID, st.ClientLoad, rate, known)
+				if rate := clients(st.ID); st.ClientLoad == nil || *st.ClientLoad < rate/2 || *st.ClientLoad > 2*rate {
+					t.Errorf("store %v shows the client load %v, want about %v", st.ID, st.ClientLoad, rate)
 				}
 			}
 		})

@@ -27,7 +27,7 @@ type StoreStatus struct {
 	DiskShare               float64
 	Bytes, Leaders          uint64
 	ReplicaLoad, LeaderLoad float64
-	ClientLoad              *float64 // nil if the store does not report it
+	ClientLoad              *float64 // nil without recent statistics
 	RefusesCopies           bool     // for lack of disk space
 	Incoming                Backlog
 }
@@ -87,7 +87,7 @@ func (m *Memory) Status() (Status, bool) {
 }
 
 func (st *storeState) reportedClientLoad() *float64 {
-	if !st.usable() || !st.clients.known {
+	if !st.usable() {
 		return nil
 	}
 	return new(st.clients.rate)
@@ -199,10 +199,6 @@ func (e *explainer) pressure() {
 
 func (e *explainer) replicas() {
 	r := e.r
-	if !e.canMove() {
-		e.add("replicas cannot move at cluster version 1")
-		return
-	}
 	for _, st := range r.voters {
 		switch {
 		case st.lost:

@@ -15,7 +15,7 @@ import (
 type LocalView struct {
 	Self     raftid.StoreID
 	PDLeader raftid.StoreID // zero when unknown
-	Cluster  *pdpb.Cluster  // may be nil at level 1
+	Cluster  *pdpb.Cluster  // nil until the member table exists
 	Alive    func(raftid.StoreID) bool
 	// Unfit reports whether a store is a last choice, and Standing returns its whole standing. Both may be nil.
 	Unfit    func(raftid.StoreID) bool

@@ -5,9 +5,6 @@ import "braid/pd/pdpb"
 // mergeRegions merges neighbours that have been small and cold for Policy.Rest. Together they stay under a quarter
 // of what would split them again (K2). Only boundaries that the scheduler chose are removed.
 func (s *scheduler) mergeRegions() {
-	if !s.canMove() {
-		return
-	}
 	var left *regionState
 	for _, r := range s.regions {
 		if r.load.total() > s.policy.coldLoad() {

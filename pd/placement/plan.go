@@ -135,11 +135,11 @@ type planner struct {
 func Plan(v View, memory *Memory, now time.Duration) Round {
 	p := &planner{memory: memory, now: now, filling: map[raftid.StoreID]float64{}, polls: map[raftid.StoreID][]raftid.GroupID{}, fills: map[learnerID]fill{}}
 	s := memory.schedulerFor(v)
+	if v.Directory.Cluster == nil { // a new cluster has yet to create its member table
+		return p.round
+	}
 	if s != nil {
 		s.run(v, now, &p.round)
-	}
-	if v.Directory.Cluster == nil {
-		return p.round
 	}
 	p.layout, p.pending = newLayout(v), map[copyID]bool{}
 	p.follow(s)

@@ -28,7 +28,7 @@ type Policy struct {
 const (
 	defaultSplitBytes = 256 << 20
 	defaultLoadFloor  = 1000
-	defaultCoreWrites = 10_000 // as in earlier releases
+	defaultCoreWrites = 10_000
 )
 
 // DefaultPolicy returns the policy of a node with default flags.

@@ -36,7 +36,7 @@ func (r resource) String() string {
 	return [...]string{"CPU", "disk", "link", "busiest region's worker"}[r]
 }
 
-// utilization is how much of each resource a store uses, from 0 to 1. Releases through 0.7 report only the CPU.
+// utilization is how much of each resource a store uses, from 0 to 1.
 type utilization [numResources]float64
 
 func utilizationOf(stats *statspb.StoreStats) utilization {

@@ -24,7 +24,7 @@ func (r *regionState) healthy() bool {
 
 // canCopy reports whether a move of a region can start now.
 func (s *scheduler) canCopy(r *regionState) bool {
-	return s.canMove() && r.free() && r.leader.sending < copiesPerStore
+	return r.free() && r.leader.sending < copiesPerStore
 }
 
 // accepts reports whether a store can take a replica and stay below a share of its disk.
@@ -94,9 +94,6 @@ func (s *scheduler) eachMovable(try func(*regionState) (searched bool)) {
 // cancelStuckMoves cancels requested moves whose target stays down, because a region with a requested move is
 // neither repaired nor split. A move whose target already votes finishes without it.
 func (s *scheduler) cancelStuckMoves() {
-	if !s.canMove() {
-		return
-	}
 	for _, m := range s.dir.Cluster.Moves {
 		to := s.storeByID[m.To]
 		if to == nil || slices.Contains(s.region(m.Group).voters, to) {
@@ -130,7 +127,7 @@ func (s *scheduler) repair() {
 			return lost >= atLeast
 		})
 	}
-	if lostStores > 0 && s.canMove() {
+	if lostStores > 0 {
 		s.spreadSenders()
 	}
 }

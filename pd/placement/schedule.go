@@ -47,7 +47,7 @@ type scheduler struct {
 // schedulerFor returns the scheduler for the view's term, or nil if the view has no use for one.
 func (m *Memory) schedulerFor(v View) *scheduler {
 	switch {
-	case v.Policy == nil || v.Directory.Mode != pdpb.MultiGroup:
+	case v.Policy == nil || v.Directory.Mode != pdpb.MultiGroup || v.Directory.Cluster == nil:
 		m.scheduler = nil
 	case m.scheduler == nil || m.scheduler.term != v.Term:
 		m.scheduler = &scheduler{
@@ -69,10 +69,8 @@ func (m *Memory) Due() (time.Duration, bool) {
 // run performs a tick if one is due. Earlier rules come first to the stores' budgets.
 func (s *scheduler) run(v View, now time.Duration, round *Round) {
 	s.policy = *v.Policy
-	if c := v.Directory.Cluster; c != nil {
-		for _, m := range c.Moves { // in every round, because a move may begin and end between two ticks
-			s.hold(m.Group, now, MoveReplica)
-		}
+	for _, m := range v.Directory.Cluster.Moves { // in every round, because a move may begin and end between two ticks
+		s.hold(m.Group, now, MoveReplica)
 	}
 	if s.tick > 0 && now < s.now+s.policy.Interval {
 		return
@@ -101,10 +99,7 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 	s.requestOperators()
 }
 
-func (s *scheduler) paused() bool { return s.dir.Cluster != nil && s.dir.Cluster.Paused }
-
-// canMove reports whether replicas can change stores. At level 1 only splits and leadership transfers exist.
-func (s *scheduler) canMove() bool { return s.dir.Cluster != nil }
+func (s *scheduler) paused() bool { return s.dir.Cluster.Paused }
 
 // settled reports whether enough is known about the regions to compare stores (K1).
 func (s *scheduler) settled() bool { return 8*s.unsettled < len(s.regions) }

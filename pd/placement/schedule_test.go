@@ -321,11 +321,12 @@ func TestNewPDLeaderFinishesOrDropsMoves(t *testing.T) {
 	w.expectEven(1, 0.1, replicaBytes, leaderCount)
 }
 
-func TestLevelOneOnlySplitsAndTransfers(t *testing.T) {
-	w := newWorld(t, 5, 1, simRegion{bytes: 1 << 30, load: Load{Writes: 9000}})
+func TestNothingIsPlannedBeforeTheMemberTable(t *testing.T) {
+	w := newWorld(t, 5, 1, simRegion{bytes: 1 << 30})
 	w.dir.Cluster = nil
-	w.converge(3 * time.Minute)
-	if w.copies != 0 || w.done[SplitRegion] == 0 || w.done[TransferLeader] == 0 {
-		t.Errorf("%d copies, operators %v", w.copies, w.done)
+	var memory Memory
+	round := Plan(View{Self: 1, Directory: &w.dir, Policy: new(DefaultPolicy()), Alive: func(raftid.StoreID) bool { return true }}, &memory, 0)
+	if _, running := memory.Status(); running || !round.Idle() || len(round.Stats) > 0 {
+		t.Errorf("the scheduler runs: %t; planned %+v", running, round)
 	}
 }

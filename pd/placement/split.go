@@ -157,7 +157,7 @@ func (s *scheduler) storeLoad() float64 {
 // splitRegions splits regions that are too large, and, while load is uneven, those with more than one store's
 // share of it. It makes as few parts as will do: more regions mean smaller batches.
 func (s *scheduler) splitRegions() {
-	uneven := s.balance[leaderLoad].active || s.balance[replicaLoad].active && s.canMove()
+	uneven := s.balance[leaderLoad].active || s.balance[replicaLoad].active
 	part := max(s.storeLoad(), s.policy.noiseLoad())
 	for _, r := range s.regions {
 		shares := 1.5
@@ -181,7 +181,7 @@ func (s *scheduler) splitRegions() {
 
 // outgrowsMove reports whether a region has grown so much that its split cannot wait for the end of a move (K17).
 func (s *scheduler) outgrowsMove(r *regionState) bool {
-	if s.policy.SplitBytes == 0 || !s.canMove() {
+	if s.policy.SplitBytes == 0 {
 		return false
 	}
 	if float64(r.bytes) < overgrown*s.policy.regionBytes() && float64(r.keys) < overgrown*s.policy.regionKeys() {

@@ -22,8 +22,8 @@ var causes = map[standing.Cause]statspb.Unfitness_Cause{
 	standing.Declared:    statspb.Unfitness_DECLARED,
 }
 
-// configuredFor is for how long a report of a configured cause counts. That cause has no end, but a scheduler of 0.7
-// needs one. Each report renews it, so it only has to outlast a few lost ones.
+// configuredFor is for how long a report of a configured cause counts. That cause has no end, but a report always
+// names one. Each report renews it, so it only has to outlast a few lost ones.
 const configuredFor = time.Minute
 
 // ReportVerdict returns a store's verdict as the scheduler takes it, or nil if it has no cause.

@@ -188,16 +188,6 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 	}
 }
 
-func (s *scheduler) members() (members []pdpb.Member) {
-	if c := s.dir.Cluster; c != nil {
-		return c.Members
-	}
-	for _, store := range s.dir.Stores {
-		members = append(members, pdpb.Member{Store: store})
-	}
-	return members
-}
-
 // trackStores brings the stores up to date and polls them.
 func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 	for _, st := range s.stores {
@@ -205,7 +195,7 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 	}
 	known, zones := s.storeByID, map[string]int{"": 0}
 	s.stores, s.storeByID = s.stores[:0], make(map[raftid.StoreID]*storeState, len(known))
-	for _, m := range s.members() {
+	for _, m := range s.dir.Cluster.Members {
 		st := known[m.ID]
 		if st == nil {
 			st = &storeState{id: m.ID, aliveAt: s.now}
@@ -230,16 +220,15 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 
 // trackRegions brings the regions up to date with the directory and the reports.
 func (s *scheduler) trackRegions() {
-	if c := s.dir.Cluster; c != nil {
-		for _, m := range c.Moves {
-			s.region(m.Group).requestedTick = s.tick
-		}
-		for _, m := range c.Merges {
-			s.region(m.Left).requestedTick, s.region(m.Right).requestedTick = s.tick, s.tick
-		}
-		s.trackPeers(&s.pd, &c.PD, s.votersWanted(raftid.PDGroup))
-		s.pd.leader = s.storeByID[s.self]
+	c := s.dir.Cluster
+	for _, m := range c.Moves {
+		s.region(m.Group).requestedTick = s.tick
 	}
+	for _, m := range c.Merges {
+		s.region(m.Left).requestedTick, s.region(m.Right).requestedTick = s.tick, s.tick
+	}
+	s.trackPeers(&s.pd, &c.PD, s.votersWanted(raftid.PDGroup))
+	s.pd.leader = s.storeByID[s.self]
 	want := s.votersWanted(raftid.FirstRegion)
 	firstTick := len(s.regions) == 0 // all regions are new to a new leader, and none is a part of another
 	s.regions = s.regions[:0]
@@ -269,11 +258,8 @@ func (s *scheduler) trackRegions() {
 	}
 }
 
-// votersWanted returns N1's count, or zero at level 1.
+// votersWanted returns how many voters a group should have (N1).
 func (s *scheduler) votersWanted(group raftid.GroupID) int {
-	if s.dir.Cluster == nil {
-		return 0
-	}
 	return membership.VotersWanted(s.dir, group)
 }
 

@@ -28,8 +28,8 @@ type world struct {
 	copyRate float64 // bytes per second
 	// slowest, if set, serves half of its writes. The others catch up at twice their rate.
 	slowest raftid.GroupID
-	// clients, if set, returns the requests per second that a store's own clients make, and whether it reports them.
-	clients func(raftid.StoreID) (rate float64, known bool)
+	// clients, if set, returns the requests per second that a store's own clients make.
+	clients func(raftid.StoreID) float64
 	// learnerProgress, if set, is what leaders report on the learners of regions.
 	learnerProgress func(raftid.GroupID) pdpb.PeerReport
 	// diverged makes the leaders of regions refuse to give up a running voter.

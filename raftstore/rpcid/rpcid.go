@@ -16,7 +16,7 @@ const (
 	ReadBatch = 39 // read many regions of one store
 	RenewLock = 48 // extend the lock of a long attempt
 
-	PrepareDirect = 49 // lock, evaluate and prepare; cluster version 3
+	PrepareDirect = 49 // lock, evaluate and prepare
 )
 
 // Requests to a store (64 to 79).
@@ -30,7 +30,7 @@ const (
 	Split        = 70
 	Token        = 71 // check an auth token with another member
 	WatchLookup  = 72 // read many previous values
-	TokenIssued  = 79 // announce a new auth token; cluster version 2
+	TokenIssued  = 79 // announce a new auth token
 )
 
 // Joining and cluster versions (80 to 89).
@@ -51,7 +51,7 @@ const (
 	SchedulerStatus = 98
 	ExplainRegion   = 99
 	HoldRegion      = 100 // do not undo a manual leadership transfer
-	ReplicaRoom     = 101 // whether more replicas would fit; cluster version 5
+	ReplicaRoom     = 101 // whether more replicas would fit
 )
 
 // Backups (112 to 115).
@@ -63,9 +63,9 @@ const (
 const (
 	NodeReport  = 120
 	LoadHistory = 121
-	Zone        = 122 // the receiver's zone; cluster version 5
+	Zone        = 122 // the receiver's zone
 
-	UsagePage    = 123 // the sizes of a replica's keys; older releases refuse it
+	UsagePage    = 123 // the sizes of a replica's keys
 	UsageTraffic = 124 // the request rates at the receiver's gateway; likewise
 )
 
@@ -79,20 +79,20 @@ const (
 	HealthNotice = 136 // the sender's replicas that have problems
 	Digest       = 137 // hash a replica
 	Suspect      = 138 // the receiver's replica differs from the majority
-	Compared     = 139 // the outcome of a comparison; older releases refuse it
+	Compared     = 139 // the outcome of a comparison; release 0.8 refuses it
 	RepairTurn   = 140 // one store restarts for a repair at a time; likewise
 )
 
 // Administration (151 to 160).
 const (
 	DescribeReplicas = 151 // term, position and size of the receiver's replicas
-	InspectSurvivors = 152 // what the receiver holds of regions that lost members; cluster version 5
-	StandbyStatus    = 153 // how far a standby's leader has followed its source; cluster version 6
-	LimitUpdate      = 160 // exchange the limits on prefixes for counters; older releases refuse it
+	InspectSurvivors = 152 // what the receiver holds of regions that lost members
+	StandbyStatus    = 153 // how far a standby's leader has followed its source
+	LimitUpdate      = 160 // exchange the limits on prefixes for counters
 )
 
 // Authentication (170 to 171).
 const (
-	TokenList  = 170 // the receiver's simple tokens, for a member that starts; older releases refuse it
+	TokenList  = 170 // the receiver's simple tokens, for a member that starts
 	FenceHolds = 171 // the sender's requests for which settings changes wait; likewise
 )

@@ -29,8 +29,8 @@ const (
 	Unfitness_RESTARTS     Unfitness_Cause = 0 // its process keeps crashing
 	Unfitness_BLOCKED      Unfitness_Cause = 1 // its leaders have stepped down, because their entries did not reach a quorum
 	Unfitness_SLOW         Unfitness_Cause = 2 // most peers wait much longer for it than for each other
-	Unfitness_LONG_TIMEOUT Unfitness_Cause = 3 // its election timeout is much longer than that of most stores; since 0.8
-	Unfitness_DECLARED     Unfitness_Cause = 4 // it was started with --last-choice; since 0.8
+	Unfitness_LONG_TIMEOUT Unfitness_Cause = 3 // its election timeout is much longer than that of most stores
+	Unfitness_DECLARED     Unfitness_Cause = 4 // it was started with --last-choice
 )
 
 // Enum value maps for Unfitness_Cause.
@@ -143,9 +143,7 @@ type StatsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sequence of the last response received. Unless it is the store's latest, the response is full.
 	Since uint64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
-	// Only a scheduler of 0.7 sets this, after it has seen the store restart repeatedly. Later stores ignore it.
-	Unfit *Unfitness `protobuf:"bytes,2,opt,name=unfit,proto3" json:"unfit,omitempty"`
-	// The scheduler gives no leaders to a store that reports itself a last choice. One of 0.6 would give them back.
+	// The scheduler gives no leaders to a store that reports itself a last choice. Without this, a store of 0.8 keeps its leaders.
 	WithholdsLeaders bool `protobuf:"varint,3,opt,name=withholds_leaders,json=withholdsLeaders,proto3" json:"withholds_leaders,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -188,13 +186,6 @@ func (x *StatsRequest) GetSince() uint64 {
 	return 0
 }
 
-func (x *StatsRequest) GetUnfit() *Unfitness {
-	if x != nil {
-		return x.Unfit
-	}
-	return nil
-}
-
 func (x *StatsRequest) GetWithholdsLeaders() bool {
 	if x != nil {
 		return x.WithholdsLeaders
@@ -202,7 +193,7 @@ func (x *StatsRequest) GetWithholdsLeaders() bool {
 	return false
 }
 
-// Unfitness says why a store is a last choice for leadership. Releases through 0.6 do not know it.
+// Unfitness says why a store is a last choice for leadership.
 type Unfitness struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cause         Unfitness_Cause        `protobuf:"varint,1,opt,name=cause,proto3,enum=braid.stats.v1.Unfitness_Cause" json:"cause,omitempty"`
@@ -285,10 +276,9 @@ type StoreStats struct {
 	// By region, how fast the writes that wait for it at this store's gateway have grown, per second, since the last
 	// response. It is negative while they drain.
 	DeferredWrites map[uint64]float32 `protobuf:"bytes,12,rep,name=deferred_writes,json=deferredWrites,proto3" json:"deferred_writes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"`
-	// Absent from releases through 0.6.
-	Clients *ClientDemand `protobuf:"bytes,13,opt,name=clients,proto3" json:"clients,omitempty"`
-	Unfit   *Unfitness    `protobuf:"bytes,14,opt,name=unfit,proto3" json:"unfit,omitempty"` // set while the store is a last choice
-	// Since 0.8, the utilization of further resources since the last response, from 0 to 1.
+	Clients        *ClientDemand      `protobuf:"bytes,13,opt,name=clients,proto3" json:"clients,omitempty"`
+	Unfit          *Unfitness         `protobuf:"bytes,14,opt,name=unfit,proto3" json:"unfit,omitempty"` // set while the store is a last choice
+	// The utilization of further resources since the last response, from 0 to 1.
 	DiskBusy      float32 `protobuf:"fixed32,15,opt,name=disk_busy,json=diskBusy,proto3" json:"disk_busy,omitempty"`       // the share of the time that the WAL spent on large writes
 	LinkBusy      float32 `protobuf:"fixed32,16,opt,name=link_busy,json=linkBusy,proto3" json:"link_busy,omitempty"`       // how full the longest queue of Raft's messages to a peer is
 	WorkerBusy    float32 `protobuf:"fixed32,17,opt,name=worker_busy,json=workerBusy,proto3" json:"worker_busy,omitempty"` // the share of the time that busiest_region had a worker
@@ -618,7 +608,7 @@ type SplitRequest struct {
 	// Into two parts with equally many keys instead.
 	ByKeys bool `protobuf:"varint,4,opt,name=by_keys,json=byKeys,proto3" json:"by_keys,omitempty"`
 	// The share of the busiest store's work for the region that load_parts equal parts would take off it, if no request
-	// crossed a boundary. Releases through 0.6 neither send nor read it.
+	// crossed a boundary.
 	Relief        *float32 `protobuf:"fixed32,5,opt,name=relief,proto3,oneof" json:"relief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -693,7 +683,7 @@ type SplitResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Outcome SplitResponse_Outcome  `protobuf:"varint,1,opt,name=outcome,proto3,enum=braid.stats.v1.SplitResponse_Outcome" json:"outcome,omitempty"`
 	Keys    [][]byte               `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
-	// With SPANNING, from release 0.7: the work that an even split would add, as a share of the region's present work,
+	// With SPANNING: the work that an even split would add, as a share of the region's present work,
 	// and whether most of it comes from leases that it would part from their keys.
 	ExtraWork     float32 `protobuf:"fixed32,3,opt,name=extra_work,json=extraWork,proto3" json:"extra_work,omitempty"`
 	PartsLeases   bool    `protobuf:"varint,4,opt,name=parts_leases,json=partsLeases,proto3" json:"parts_leases,omitempty"`
@@ -763,11 +753,10 @@ var File_pd_pdpb_statspb_stats_proto protoreflect.FileDescriptor
 
 const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\n" +
-	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"\x82\x01\n" +
+	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"W\n" +
 	"\fStatsRequest\x12\x14\n" +
-	"\x05since\x18\x01 \x01(\x04R\x05since\x12/\n" +
-	"\x05unfit\x18\x02 \x01(\v2\x19.braid.stats.v1.UnfitnessR\x05unfit\x12+\n" +
-	"\x11withholds_leaders\x18\x03 \x01(\bR\x10withholdsLeaders\"\xda\x01\n" +
+	"\x05since\x18\x01 \x01(\x04R\x05since\x12+\n" +
+	"\x11withholds_leaders\x18\x03 \x01(\bR\x10withholdsLeadersJ\x04\b\x02\x10\x03\"\xda\x01\n" +
 	"\tUnfitness\x125\n" +
 	"\x05cause\x18\x01 \x01(\x0e2\x1f.braid.stats.v1.Unfitness.CauseR\x05cause\x12!\n" +
 	"\fseconds_left\x18\x02 \x01(\x01R\vsecondsLeft\x12%\n" +
@@ -870,18 +859,17 @@ var file_pd_pdpb_statspb_stats_proto_goTypes = []any{
 	nil,                        // 9: braid.stats.v1.StoreStats.DeferredWritesEntry
 }
 var file_pd_pdpb_statspb_stats_proto_depIdxs = []int32{
-	3, // 0: braid.stats.v1.StatsRequest.unfit:type_name -> braid.stats.v1.Unfitness
-	0, // 1: braid.stats.v1.Unfitness.cause:type_name -> braid.stats.v1.Unfitness.Cause
-	6, // 2: braid.stats.v1.StoreStats.regions:type_name -> braid.stats.v1.RegionStats
-	9, // 3: braid.stats.v1.StoreStats.deferred_writes:type_name -> braid.stats.v1.StoreStats.DeferredWritesEntry
-	5, // 4: braid.stats.v1.StoreStats.clients:type_name -> braid.stats.v1.ClientDemand
-	3, // 5: braid.stats.v1.StoreStats.unfit:type_name -> braid.stats.v1.Unfitness
-	1, // 6: braid.stats.v1.SplitResponse.outcome:type_name -> braid.stats.v1.SplitResponse.Outcome
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	0, // 0: braid.stats.v1.Unfitness.cause:type_name -> braid.stats.v1.Unfitness.Cause
+	6, // 1: braid.stats.v1.StoreStats.regions:type_name -> braid.stats.v1.RegionStats
+	9, // 2: braid.stats.v1.StoreStats.deferred_writes:type_name -> braid.stats.v1.StoreStats.DeferredWritesEntry
+	5, // 3: braid.stats.v1.StoreStats.clients:type_name -> braid.stats.v1.ClientDemand
+	3, // 4: braid.stats.v1.StoreStats.unfit:type_name -> braid.stats.v1.Unfitness
+	1, // 5: braid.stats.v1.SplitResponse.outcome:type_name -> braid.stats.v1.SplitResponse.Outcome
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_pd_pdpb_statspb_stats_proto_init() }

@@ -47,7 +47,7 @@ func (c *Checker) runPeriodic(ctx context.Context) {
 	}
 	p := pass{Checker: c, rest: periodicRest, due: func(r *host.Replica, d *pdpb.Descriptor, s rangeState) bool {
 		age := c.cfg.Ledger.age(s, time.Now())
-		// A follower steps in if its leader does not compare, as one of an older release does not.
+		// A follower steps in if its leader does not compare.
 		overdue := age >= c.cfg.Interval && (r.Leading() || age-c.cfg.Interval >= c.cfg.Interval/4)
 		return overdue || s.trust == integritypb.Trust_UNKNOWN && c.votersUp(d)
 	}}

@@ -21,7 +21,7 @@ import (
 func (c *Checker) notify(ctx context.Context, x *comparison) {
 	for _, store := range x.outliers {
 		var err error
-		if x.got[store].Stamp == 0 { // an older release restarts without asking
+		if x.got[store].Stamp == 0 { // release 0.8 restarts without asking
 			err = c.takeTurn(ctx, store)
 		}
 		if err == nil {

@@ -37,7 +37,7 @@ type turns struct {
 }
 
 // take asks every live member, in one order so that the first decides between rivals. One that fails to respond, as
-// an older release does, has no say.
+// one of release 0.8 does, has no say.
 func (t *turns) take(ctx context.Context, store raftid.StoreID) error {
 	members := t.peers.LiveMembers()
 	slices.Sort(members)

@@ -13,7 +13,7 @@ import (
 func TestOneMemberRepairsAtATime(t *testing.T) {
 	c := peercalltest.New(t, 4)
 	all, rebuilding := map[raftid.StoreID]*turns{}, map[raftid.StoreID]bool{}
-	for id := raftid.StoreID(1); id <= 3; id++ { // the fourth runs an older release
+	for id := raftid.StoreID(1); id <= 3; id++ { // the fourth runs release 0.8
 		all[id] = &turns{peers: c.Endpoints[id], hold: time.Minute, rebuilding: func() bool { return rebuilding[id] }}
 		turnCall.Handle(c.Endpoints[id], all[id].serve)
 	}

@@ -17,8 +17,8 @@ const stuckSteps = 30
 
 // Peers obtains proofs of other stores' copies, as integrity.Checker does.
 type Peers interface {
-	Prove(context.Context, *pdpb.Descriptor) []raftid.StoreID
-	Release(ctx context.Context, regions []pdpb.Descriptor, provers map[pdpb.RegionID][]raftid.StoreID, drop func() error) (void []pdpb.RegionID, err error)
+	Prove(context.Context, *pdpb.Descriptor) raftid.StoreID
+	Release(ctx context.Context, regions []pdpb.Descriptor, provers map[pdpb.RegionID]raftid.StoreID, drop func() error) (void []pdpb.RegionID, err error)
 }
 
 // Follower completes a repair on a running node. It belongs to one goroutine.
@@ -26,7 +26,7 @@ type Follower struct {
 	Store *Store
 	Peers Peers
 
-	provers map[pdpb.RegionID][]raftid.StoreID // for a postponed salvage
+	provers map[pdpb.RegionID]raftid.StoreID // for a postponed salvage
 	blocker pdpb.RegionID                      // had no proof when the quarantine was last checked
 	best    int                                // the most regions that were ever settled
 	idle    int                                // steps since that rose
@@ -113,7 +113,7 @@ func (f *Follower) freeQuarantine(ctx context.Context, regions []pdpb.Descriptor
 	}
 	// Proofs of an earlier pass do not count: the peer may have lost its copy since.
 	for _, d := range open {
-		if f.Peers.Prove(ctx, d) != nil {
+		if f.Peers.Prove(ctx, d) != 0 {
 			continue
 		}
 		if f.blocker = d.ID; shortage == 0 {
@@ -138,7 +138,7 @@ func (f *Follower) approveSalvage(ctx context.Context, regions []pdpb.Descriptor
 		return w, true, s.Approve(nil)
 	}
 	if f.provers == nil {
-		f.provers = map[pdpb.RegionID][]raftid.StoreID{}
+		f.provers = map[pdpb.RegionID]raftid.StoreID{}
 	}
 	var proved []pdpb.Descriptor
 	var spans []mvcc.Span
@@ -148,11 +148,11 @@ func (f *Follower) approveSalvage(ctx context.Context, regions []pdpb.Descriptor
 		if !f.local(d) && !s.postponed.holds(d.Span) {
 			continue
 		}
-		if f.provers[d.ID] == nil {
+		if f.provers[d.ID] == 0 {
 			f.provers[d.ID] = f.Peers.Prove(ctx, d)
 		}
 		switch {
-		case f.provers[d.ID] != nil:
+		case f.provers[d.ID] != 0:
 			proved, spans = append(proved, *d), append(spans, d.Span)
 		case f.local(d) && !hasState(d):
 			lost = d

@@ -16,16 +16,16 @@ type peers struct {
 	releasing bool
 }
 
-func (p *peers) Prove(_ context.Context, d *pdpb.Descriptor) []raftid.StoreID {
+func (p *peers) Prove(_ context.Context, d *pdpb.Descriptor) raftid.StoreID {
 	if strings.ContainsRune(p.intact, rune(d.ID)) {
-		return []raftid.StoreID{2}
+		return 2
 	}
-	return nil
+	return 0
 }
 
-func (p *peers) Release(ctx context.Context, regions []pdpb.Descriptor, _ map[pdpb.RegionID][]raftid.StoreID, drop func() error) (void []pdpb.RegionID, err error) {
+func (p *peers) Release(ctx context.Context, regions []pdpb.Descriptor, _ map[pdpb.RegionID]raftid.StoreID, drop func() error) (void []pdpb.RegionID, err error) {
 	for i := range regions {
-		if p.releasing || p.Prove(ctx, &regions[i]) == nil {
+		if p.releasing || p.Prove(ctx, &regions[i]) == 0 {
 			void = append(void, regions[i].ID)
 		}
 	}

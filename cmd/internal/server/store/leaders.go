@@ -96,7 +96,7 @@ func (l *Leaders) runPolicy() {
 // yieldIfLastChoice transfers all leadership to normal members, PD's included (K10). A single group keeps its leader as
 // in etcd, unless the operator has asked for more.
 func (l *Leaders) yieldIfLastChoice(now time.Duration) {
-	if !l.cfg.Oracle.MultiGroup() && !l.cfg.LastChoice || l.Standing.ignored.Load() {
+	if !l.cfg.Oracle.MultiGroup() && !l.cfg.LastChoice {
 		return
 	}
 	order, _ := l.cfg.Raft.Status(l.cfg.Oracle.Group())

@@ -54,7 +54,7 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 		Requests:       float32(float64(served.Requests-s.served.Requests) / elapsed.Seconds()),
 		WatchResponses: float32(float64(served.WatchResponses-s.served.WatchResponses) / elapsed.Seconds()),
 	}
-	stats.Unfit = s.standing.report(req)
+	stats.Unfit = s.standing.report()
 	s.sampled, s.cpu, s.served = now, cpu, served
 	return stats, nil
 }
@@ -65,11 +65,10 @@ func (s *Load) Split(ctx context.Context, req *statspb.SplitRequest) (*statspb.S
 	if err != nil || resp.Outcome != statspb.SplitResponse_SPLIT {
 		return resp, err
 	}
-	d := s.cfg.Oracle.Directory()
 	// From the right, so that each split is of the old region, which has a leader.
 	for i := len(resp.Keys) - 1; i >= 0; i-- {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
-		_, _, err := s.client.Split(ctx, s.cfg.Oracle.Client, resp.Keys[i], d != nil && d.Cluster != nil)
+		_, _, err := s.client.Split(ctx, s.cfg.Oracle.Client, resp.Keys[i], true)
 		if cancel(); err != nil {
 			return nil, err
 		}

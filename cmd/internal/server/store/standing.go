@@ -21,10 +21,8 @@ const undoneFor = 10 * time.Minute
 
 // Standing gives a standing.Judge the facts of its node, and reports the verdict. It is safe for concurrent use.
 type Standing struct {
-	cfg    *Config
-	origin time.Time
-	// ignored says that the last scheduler to ask was of a release before 0.7, which would give leaders back at once.
-	ignored  atomic.Bool
+	cfg      *Config
+	origin   time.Time
 	stopping atomic.Bool
 	// logged belongs to the caller of sample.
 	logged standing.Cause
@@ -64,9 +62,8 @@ func (s *Standing) claim() standing.Claim {
 	return c
 }
 
-// report takes the scheduler's request, and returns the verdict for the response.
-func (s *Standing) report(req *statspb.StatsRequest) *statspb.Unfitness {
-	s.ignored.Store(!req.WithholdsLeaders)
+// report returns the verdict for the scheduler.
+func (s *Standing) report() *statspb.Unfitness {
 	if !s.cfg.Network.LocalUnfit() {
 		return nil
 	}

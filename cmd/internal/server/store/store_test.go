@@ -186,7 +186,7 @@ func TestDirectoryOfAnotherClusterIsFatal(t *testing.T) {
 	}
 }
 
-// Older releases read these bytes.
+// Release 0.8 reads these bytes.
 func TestTransferEncoding(t *testing.T) {
 	want := transfer{group: 300, to: 4, offer: true}
 	data, err := transferCall.Request.Encode(want)

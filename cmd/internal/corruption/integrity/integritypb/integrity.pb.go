@@ -133,7 +133,7 @@ type DigestRequest struct {
 	Cut             uint64 `protobuf:"varint,3,opt,name=cut,proto3" json:"cut,omitempty"`
 	Revision        int64  `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	CompactRevision int64  `protobuf:"varint,5,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	// Asks only for the indexes. Release 0.2 hashes the replica all the same.
+	// Asks only for the indexes.
 	SkipScan      bool `protobuf:"varint,6,opt,name=skip_scan,json=skipScan,proto3" json:"skip_scan,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -217,7 +217,7 @@ type DigestResponse struct {
 	// The hash of the lease records after the order item. Empty while the replica has work in progress.
 	Records []byte `protobuf:"bytes,2,opt,name=records,proto3" json:"records,omitempty"`
 	Item    uint64 `protobuf:"varint,3,opt,name=item,proto3" json:"item,omitempty"`
-	// The Raft index of the state and the end of the log. Release 0.2 sends neither.
+	// The Raft index of the state and the end of the log.
 	AppliedIndex *uint64 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3,oneof" json:"applied_index,omitempty"`
 	LastIndex    uint64  `protobuf:"varint,5,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	// Releases before 0.9 send neither. The stamp identifies the copy that was hashed, and is never zero.
