@@ -35,7 +35,7 @@ func TestHugeResponseIsEncodedInPieces(t *testing.T) {
 		}
 		want := proto.Clone(m)
 		pool := budget.NewPool(budget.Limits{})
-		e, err := new(transfers).start(&traffic{}, pool, pool.Hold(0)).encodeHuge(m, proto.Size(m), 0)
+		e, err := new(transfers).start(&traffic{}, pool, pool.HoldFor(nil, 0)).encodeHuge(m, proto.Size(m), 0)
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}

@@ -102,7 +102,7 @@ func TestEndedTransferHoldsNoMemory(t *testing.T) {
 	pool := budget.NewPool(budget.Limits{Shared: 1 << 20, Max: 1 << 20})
 	var all transfers
 	for round := range 2000 {
-		download := all.start(new(traffic), pool, pool.Hold(1<<20))
+		download := all.start(new(traffic), pool, pool.HoldFor(nil, 1<<20))
 		go download.end()
 		for active := true; active; {
 			_, active = all.active.Load(download)

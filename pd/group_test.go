@@ -278,15 +278,19 @@ func overRaft(t *testing.T, c *cluster) {
 		}
 	}
 	// C3, from every store.
-	rev, err := c.members[0].client.Compact(ctx, 5, pdpb.CompactHash{})
+	compact := func(m *member, at mvcc.Revision) (mvcc.Revision, error) {
+		r, err := m.client.Propose(ctx, order.Event{Kind: order.EventCompact, Rev: at})
+		return r.Mark.Rev, err
+	}
+	rev, err := compact(c.members[0], 5)
 	if err != nil || rev != order.FirstRevision+writes {
 		t.Fatalf("compact: %d, %v", rev, err)
 	}
 	for _, m := range c.members {
-		if rev, err := m.client.Compact(ctx, 5, pdpb.CompactHash{}); !errors.Is(err, order.ErrCompacted) || rev != order.FirstRevision+writes {
+		if rev, err := compact(m, 5); !errors.Is(err, order.ErrCompacted) || rev != order.FirstRevision+writes {
 			t.Fatalf("compact again: %d, %v", rev, err)
 		}
-		if rev, err := m.client.Compact(ctx, 1000, pdpb.CompactHash{}); !errors.Is(err, order.ErrFutureRevision) || rev != order.FirstRevision+writes {
+		if rev, err := compact(m, 1000); !errors.Is(err, order.ErrFutureRevision) || rev != order.FirstRevision+writes {
 			t.Fatalf("compact the future: %d, %v", rev, err)
 		}
 		if p, err := m.client.ReadPoint(ctx); err != nil || p.Floor != 5 {
@@ -320,7 +324,7 @@ func overRaft(t *testing.T, c *cluster) {
 			seen[k] = true
 		}
 	}
-	if err := writer.client.RegisterStore(ctx, pdpb.Store{ID: 99, Name: "new"}); err != nil {
+	if _, err := writer.client.Propose(ctx, order.Event{Kind: order.EventRegisterStore, Store: pdpb.Store{ID: 99, Name: "new"}}); err != nil {
 		t.Fatal(err)
 	}
 	if len(writer.client.Regions()) != 1 {

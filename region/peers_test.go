@@ -69,8 +69,9 @@ func (p *peersHarness) work() {
 func (p *peersHarness) cut() {
 	p.h.commit(p.LastIndex())
 	report, _ := p.h.r.BuildReport()
-	report, _, err := pdpb.DecodeReport(report.Append(nil))
-	must(err)
+	d := pdpb.NewDec(report.Append(nil))
+	report = d.Report()
+	must(d.Done())
 	p.facts = append(p.facts, report.Facts...)
 	p.order.order(&report, 0)
 	p.h.feed(p.order)

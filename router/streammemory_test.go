@@ -42,7 +42,7 @@ func TestOnlyTheFirstChunkIsRefusedForMemory(t *testing.T) {
 		})
 	}
 
-	all := pool.Hold(capacity)
+	all := pool.HoldFor(nil, capacity)
 	if err := stream(func() {}); !errors.Is(err, budget.ErrBusy) || len(got) > 0 {
 		t.Fatalf("a stream without memory for its first chunk sent %d keys: %v", len(got), err)
 	}
@@ -50,7 +50,7 @@ func TestOnlyTheFirstChunkIsRefusedForMemory(t *testing.T) {
 
 	// The memory returns only when the stream has waited for it in vain several times.
 	takeMemory := func() {
-		hold := pool.Hold(capacity)
+		hold := pool.HoldFor(nil, capacity)
 		go func() {
 			defer hold.Release()
 			for pool.Stats().Refused < 10 && t.Context().Err() == nil {

@@ -113,7 +113,7 @@ func crashLives(t *testing.T, seed uint64) (lost, kept int) {
 				}
 			default:
 				maintainCounts(t, e)
-				d, err := e.DurablePositions()
+				d, err := e.DurablePositionsOf([]uint64{1, 2, 3, 4})
 				if err != nil {
 					t.Fatal(err)
 				}

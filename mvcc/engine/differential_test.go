@@ -166,8 +166,10 @@ func stage(t testing.TB, e *Engine, group uint64, stream []byte) *Import {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i.fresh.setBytesMax(512) // several runs
-	i.data.max = 1024        // several tables
+	for _, s := range []*slotSorter{&i.fresh.index, &i.fresh.leases, &i.fresh.records} {
+		s.bytesMax = 512 // several runs
+	}
+	i.data.max = 1024 // several tables
 	for len(stream) > 0 {
 		n := min(len(stream), 100)
 		if _, err := i.Write(stream[:n]); err != nil {

@@ -89,10 +89,6 @@ func (i *Import) newFollow(kind string, bytesMax int64) follow {
 	return follow{index: sorter("index"), leases: sorter("leases"), records: sorter("records")}
 }
 
-func (f *follow) setBytesMax(n int64) {
-	f.index.bytesMax, f.leases.bytesMax, f.records.bytesMax = n, n, n
-}
-
 // version takes a version; those of a key come newest first.
 func (f *follow) version(v *mvcc.Version) error {
 	newest := f.key == nil || !bytes.Equal(f.key, v.Key)

@@ -114,9 +114,6 @@ func (in *Inspector) Close() error { return errors.Join(in.Snapshot.Close(), in.
 // Files returns the files that the manifest names.
 func (in *Inspector) Files() []File { return in.files }
 
-// Positions is Engine.Positions.
-func (in *Inspector) Positions() (map[uint64][]byte, error) { return in.positions(false) }
-
 // CheckSize reports a file that is missing or has the wrong length, without reading it.
 func (in *Inspector) CheckSize(f File) error {
 	switch info, err := in.fs.Stat(in.fs.PathJoin(in.dir, f.Name)); {

@@ -7,16 +7,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Positions returns the visible position of every group. After Open it tells which replicas the
-// store holds.
-func (e *Engine) Positions() (map[uint64][]byte, error) { return e.positions(false) }
-
-// DurablePositions returns what Positions would return after a crash now. Everything at or below
-// these positions is in tables that are synced and named by the manifest: the logs may be cut
+// DurablePositionsOf returns the positions that some groups, preferably in ascending order, would have after a crash
+// now. Everything at or below them is in tables that are synced and named by the manifest, so the logs may be cut
 // there (D6).
-func (e *Engine) DurablePositions() (map[uint64][]byte, error) { return e.positions(true) }
-
-// DurablePositionsOf is DurablePositions for some groups, preferably in ascending order.
 func (e *Engine) DurablePositionsOf(groups []uint64) (map[uint64][]byte, error) {
 	it, err := e.db.NewIter(&pebble.IterOptions{OnlyReadGuaranteedDurable: true})
 	if err != nil {
@@ -45,9 +38,9 @@ func (e *Engine) DurablePosition(group uint64) ([]byte, bool, error) {
 	return e.position(group, true)
 }
 
-func (r reader) positions(durable bool) (all map[uint64][]byte, err error) {
-	it, err := r.src.newIter(&pebble.IterOptions{LowerBound: []byte{spacePosition},
-		UpperBound: []byte{spacePosition + 1}, OnlyReadGuaranteedDurable: durable})
+// Positions returns the visible position of every group. After Open it tells which replicas the store holds.
+func (r reader) Positions() (all map[uint64][]byte, err error) {
+	it, err := r.src.newIter(&pebble.IterOptions{LowerBound: []byte{spacePosition}, UpperBound: []byte{spacePosition + 1}})
 	if err != nil {
 		return nil, fmt.Errorf("engine: positions: %w", err)
 	}

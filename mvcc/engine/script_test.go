@@ -88,7 +88,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		fmt.Fprintf(&out, "alive=%v\n", alive)
 	case "durable":
 		var all map[uint64][]byte
-		all, err = s.e.DurablePositions()
+		all, err = s.e.DurablePositionsOf([]uint64{1, 2})
 		for g, p := range all {
 			fmt.Fprintf(&out, "%d: %s\n", g, p)
 		}

@@ -390,56 +390,10 @@ func (c *Client) propose(e Event, done func(EventResult, error)) (token uint64) 
 	return token
 }
 
-// Compact moves the logical compaction floor (C3) and returns the revision of the store at that
-// point, for the response's header. Errors: ErrCompacted, ErrFutureRevision (both with the
-// revision), ErrUnknown, ErrNoLeader, ErrTimeout.
-//
-// What the store hashes to at the revision may come along, to be remembered; a zero hash is none.
-func (c *Client) Compact(ctx context.Context, rev int64, hash pdpb.CompactHash) (mvcc.Revision, error) {
-	r, err := c.Propose(ctx, Event{Kind: EventCompact, Rev: mvcc.Revision(rev), Hash: hash})
-	return r.Mark.Rev, err
-}
-
-// CompactHash returns the hash that came with a compaction at rev, or a zero one.
-func (c *Client) CompactHash(ctx context.Context, rev mvcc.Revision) (pdpb.CompactHash, error) {
-	r, err := c.Propose(ctx, Event{Kind: EventCompactHash, Rev: rev})
-	if errors.Is(err, ErrForgotten) {
-		err = nil
-	}
-	return r.Hash, err
-}
-
-// RaiseFence voids what is evaluated under the present fence and ordered after this (F1).
-func (c *Client) RaiseFence(ctx context.Context) (pdpb.Fence, error) {
-	r, err := c.Propose(ctx, Event{Kind: EventRaiseFence})
-	return r.Mark.Fence, err
-}
-
-// ChangeSettings changes what is checked under the fence, and raises it to fence, unless that has happened
-// already: ErrOvertaken. It returns the revision of the store at that point.
-func (c *Client) ChangeSettings(ctx context.Context, fence pdpb.Fence, changes []pdpb.Setting) (mvcc.Revision, error) {
-	r, err := c.Propose(ctx, Event{Kind: EventRaiseFence, Fence: fence, Settings: changes})
-	return r.Mark.Rev, err
-}
-
-// Abort aborts an attempt of a transaction unless it is decided, and says how it was decided:
-// ErrAborted, or nil with the revision of its commit. Other errors leave the outcome open;
-// ErrForgotten is final.
-func (c *Client) Abort(ctx context.Context, attempt pdpb.AttemptID) (mvcc.Revision, error) {
-	r, err := c.Propose(ctx, Event{Kind: EventAbort, Attempt: attempt})
-	return r.Rev, err
-}
-
 // AllocIDs returns the first of n consecutive ids that nobody else gets.
 func (c *Client) AllocIDs(ctx context.Context, n uint64) (first uint64, err error) {
 	r, err := c.Propose(ctx, Event{Kind: EventAllocIDs, N: n})
 	return r.FirstID, err
-}
-
-// RegisterStore adds a store to the directory, or replaces what it says of it.
-func (c *Client) RegisterStore(ctx context.Context, s pdpb.Store) error {
-	_, err := c.Propose(ctx, Event{Kind: EventRegisterStore, Store: s})
-	return err
 }
 
 // Directory is the newest known picture of the cluster; nil before it exists.
@@ -453,22 +407,6 @@ func (c *Client) Directory() *Directory {
 func (c *Client) Regions() []pdpb.Descriptor {
 	if d := c.Directory(); d != nil {
 		return d.Regions
-	}
-	return nil
-}
-
-// RegionsVersion is the directory's version; 0 before it exists.
-func (c *Client) RegionsVersion() uint64 {
-	if d := c.Directory(); d != nil {
-		return d.Version
-	}
-	return 0
-}
-
-// Stores are the directory's stores by id; the slice is shared and must not be changed.
-func (c *Client) Stores() []pdpb.Store {
-	if d := c.Directory(); d != nil {
-		return d.Stores
 	}
 	return nil
 }

@@ -192,13 +192,6 @@ func (d *Dec) Item() (it Item) {
 	return it
 }
 
-// DecodeItem decodes one item and returns the bytes behind it.
-func DecodeItem(b []byte) (it Item, rest []byte, err error) {
-	d := NewDec(b)
-	it = d.Item()
-	return it, d.Rest(), d.Err()
-}
-
 // Append appends the encoding of the report.
 func (r *Report) Append(b []byte) []byte {
 	b = append(b, codecVersion)
@@ -247,13 +240,6 @@ func (d *Dec) Report() (r Report) {
 	return r
 }
 
-// DecodeReport decodes one report and returns the bytes behind it.
-func DecodeReport(b []byte) (r Report, rest []byte, err error) {
-	d := NewDec(b)
-	r = d.Report()
-	return r, d.Rest(), d.Err()
-}
-
 // Append appends the encoding of the mark.
 func (m *Mark) Append(b []byte) []byte {
 	b = append(b, codecVersion)
@@ -273,13 +259,6 @@ func (d *Dec) Mark() (m Mark) {
 	return m
 }
 
-// DecodeMark decodes one mark and returns the bytes behind it.
-func DecodeMark(b []byte) (m Mark, rest []byte, err error) {
-	d := NewDec(b)
-	m = d.Mark()
-	return m, d.Rest(), d.Err()
-}
-
 // Append appends the encoding of the read point.
 func (p *ReadPoint) Append(b []byte) []byte {
 	b = append(b, codecVersion)
@@ -297,13 +276,6 @@ func (d *Dec) ReadPoint() (p ReadPoint) {
 	p.Floor = mvcc.Revision(d.Varint())
 	p.Fence = Fence(d.Uvarint())
 	return p
-}
-
-// DecodeReadPoint decodes one read point and returns the bytes behind it.
-func DecodeReadPoint(b []byte) (p ReadPoint, rest []byte, err error) {
-	d := NewDec(b)
-	p = d.ReadPoint()
-	return p, d.Rest(), d.Err()
 }
 
 // Append appends the encoding.
@@ -448,13 +420,6 @@ func (d *Dec) Descriptor() (r Descriptor) {
 	return r
 }
 
-// DecodeDescriptor decodes one descriptor and returns the bytes behind it.
-func DecodeDescriptor(b []byte) (r Descriptor, rest []byte, err error) {
-	d := NewDec(b)
-	r = d.Descriptor()
-	return r, d.Rest(), d.Err()
-}
-
 // Append appends the encoding of the store.
 func (s *Store) Append(b []byte) []byte {
 	b = append(b, codecVersion)
@@ -480,13 +445,6 @@ func (d *Dec) Store() (s Store) {
 		}
 	}
 	return s
-}
-
-// DecodeStore decodes one store and returns the bytes behind it.
-func DecodeStore(b []byte) (s Store, rest []byte, err error) {
-	d := NewDec(b)
-	s = d.Store()
-	return s, d.Rest(), d.Err()
 }
 
 func (d *Dec) uint32() uint32 {

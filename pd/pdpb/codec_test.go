@@ -10,26 +10,26 @@ import (
 func TestRoundTrip(t *testing.T) {
 	it := Item{Region: 7, Incarnation: 1<<32 - 1, N: 3, Cut: 1 << 60, Upto: 9, UptoTerm: 2, Cum: 8, Count: 1, Base: -5, Fence: 6,
 		Decisions: []Decision{{Attempt: 4}, {Attempt: 1 << 50, Commit: true, Rev: 17}}}
-	if got, rest, err := DecodeItem(it.Append(nil)); err != nil || len(rest) != 0 || !got.Equal(&it) {
-		t.Errorf("item %v: %v %v", &got, rest, err)
+	if got, err := decodeAll(it.Append(nil), (*Dec).Item); err != nil || !got.Equal(&it) {
+		t.Errorf("item %v: %v", &got, err)
 	}
 	rep := Report{Region: 7, Incarnation: 1, From: 2, Upto: 9, UptoTerm: 3, Cum: 5, Runs: []Run{{4, 0, 1}, {9, 2, 5}}, Sealed: 11,
 		Facts: []Fact{{Index: 4, Attempt: 8, Participants: []RegionID{7, 9}}, {Index: 9, Stamp: 2, Attempt: 1 << 40, Participants: []RegionID{2, 7}, Writes: true},
 			{Index: 9, Stamp: 2, Child: 70, Key: []byte("k")}}}
-	if got, rest, err := DecodeReport(rep.Append(nil)); err != nil || len(rest) != 0 || !reflect.DeepEqual(got, rep) {
-		t.Errorf("report %v: %v %v", &got, rest, err)
+	if got, err := decodeAll(rep.Append(nil), (*Dec).Report); err != nil || !reflect.DeepEqual(got, rep) {
+		t.Errorf("report %v: %v", &got, err)
 	}
 	mark := Mark{Cut: 4, Rev: 9, Floor: -1, Fence: 2}
-	if got, rest, err := DecodeMark(mark.Append(nil)); err != nil || len(rest) != 0 || got != mark {
-		t.Errorf("mark %v: %v %v", got, rest, err)
+	if got, err := decodeAll(mark.Append(nil), (*Dec).Mark); err != nil || got != mark {
+		t.Errorf("mark %v: %v", got, err)
 	}
 	rp := ReadPoint{Cut: 4, Rev: 9, Floor: -1}
-	if got, rest, err := DecodeReadPoint(rp.Append(nil)); err != nil || len(rest) != 0 || got != rp {
-		t.Errorf("read point %v: %v %v", got, rest, err)
+	if got, err := decodeAll(rp.Append(nil), (*Dec).ReadPoint); err != nil || got != rp {
+		t.Errorf("read point %v: %v", got, err)
 	}
 	st := Store{ID: 1 << 63, Name: "n", PeerURLs: []string{"http://a", ""}, ClientURLs: []string{"http://b"}}
-	if got, rest, err := DecodeStore(st.Append(nil)); err != nil || len(rest) != 0 || !reflect.DeepEqual(got, st) {
-		t.Errorf("store %v: %v %v", &got, rest, err)
+	if got, err := decodeAll(st.Append(nil), (*Dec).Store); err != nil || !reflect.DeepEqual(got, st) {
+		t.Errorf("store %v: %v", &got, err)
 	}
 	// "No upper bound" and "empty span" are different.
 	for _, end := range [][]byte{nil, {}, {0}, []byte("z")} {
@@ -37,8 +37,8 @@ func TestRoundTrip(t *testing.T) {
 		if len(end) > 0 {
 			d.Origin = Origin{Region: 9, Index: 1 << 40}
 		}
-		if got, rest, err := DecodeDescriptor(d.Append(nil)); err != nil || len(rest) != 0 || !reflect.DeepEqual(got, d) {
-			t.Errorf("descriptor %v: %v %v", &got, rest, err)
+		if got, err := decodeAll(d.Append(nil), (*Dec).Descriptor); err != nil || !reflect.DeepEqual(got, d) {
+			t.Errorf("descriptor %v: %v", &got, err)
 		}
 	}
 }
@@ -47,7 +47,7 @@ func TestVersionIsChecked(t *testing.T) {
 	it := Item{Region: 7}
 	b := it.Append(nil)
 	b[0]++
-	if _, _, err := DecodeItem(b); err == nil {
+	if _, err := decodeAll(b, (*Dec).Item); err == nil {
 		t.Error("an item of another version was taken")
 	}
 }
@@ -74,29 +74,20 @@ func FuzzDecode(f *testing.F) {
 		checkStable(t, b, (*Dec).GroupReports, func(v []GroupReport, b []byte) []byte { return AppendGroupReports(b, v) })
 		checkStable(t, b, (*Dec).Settings, func(v []Setting, b []byte) []byte { return AppendSettings(b, v) })
 		NewDec(b).ReportRequest()
-		_, _, _ = DecodeMark(b)
-		_, _, _ = DecodeReadPoint(b)
-		if v, _, err := DecodeItem(b); err == nil {
-			if w, _, err := DecodeItem(v.Append(nil)); err != nil || !w.Equal(&v) {
-				t.Fatalf("item %v %v: %v", &v, &w, err)
-			}
-		}
-		if v, _, err := DecodeReport(b); err == nil {
-			if w, _, err := DecodeReport(v.Append(nil)); err != nil || !reflect.DeepEqual(w, v) {
-				t.Fatalf("report %v %v: %v", &v, &w, err)
-			}
-		}
-		if v, _, err := DecodeDescriptor(b); err == nil {
-			if w, _, err := DecodeDescriptor(v.Append(nil)); err != nil || !reflect.DeepEqual(w, v) {
-				t.Fatalf("descriptor %v %v: %v", &v, &w, err)
-			}
-		}
-		if v, _, err := DecodeStore(b); err == nil {
-			if w, _, err := DecodeStore(v.Append(nil)); err != nil || !reflect.DeepEqual(w, v) {
-				t.Fatalf("store %v %v: %v", &v, &w, err)
-			}
-		}
+		checkStable(t, b, (*Dec).Mark, func(v Mark, b []byte) []byte { return v.Append(b) })
+		checkStable(t, b, (*Dec).ReadPoint, func(v ReadPoint, b []byte) []byte { return v.Append(b) })
+		checkStable(t, b, (*Dec).Item, func(v Item, b []byte) []byte { return v.Append(b) })
+		checkStable(t, b, (*Dec).Report, func(v Report, b []byte) []byte { return v.Append(b) })
+		checkStable(t, b, (*Dec).Descriptor, func(v Descriptor, b []byte) []byte { return v.Append(b) })
+		checkStable(t, b, (*Dec).Store, func(v Store, b []byte) []byte { return v.Append(b) })
 	})
+}
+
+// decodeAll reads one value, and fails unless that is all of b.
+func decodeAll[T any](b []byte, read func(*Dec) T) (T, error) {
+	d := NewDec(b)
+	v := read(d)
+	return v, d.Done()
 }
 
 // checkStable fails if b decodes to a value that does not survive its own encoding.

@@ -144,7 +144,7 @@ func (e *explainer) add(format string, args ...any) {
 }
 
 func (e *explainer) name(st *storeState) string {
-	for _, m := range e.members() {
+	for _, m := range e.dir.Cluster.Members {
 		if m.ID == st.id && m.Name != "" {
 			return m.Name
 		}

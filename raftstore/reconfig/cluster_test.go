@@ -130,8 +130,9 @@ func (n *node) restart() {
 	}
 	var err error
 	if cp := n.log.Checkpoint(); cp != nil {
-		n.desc, _, err = pdpb.DecodeDescriptor(cp.Data)
-		c.must(errors.Join(err, ConfState(&n.desc).Equivalent(cp.ConfState)))
+		d := pdpb.NewDec(cp.Data)
+		n.desc = d.Descriptor()
+		c.must(errors.Join(d.Done(), ConfState(&n.desc).Equivalent(cp.ConfState)))
 		n.applied, cfg.Applied, cfg.AppliedTerm = cp.Position, cp.Index, cp.Term
 	} else if _, original := c.first.StoreOf(n.replica); original {
 		n.desc, cfg.ConfState = c.first, ConfState(&c.first)
@@ -370,9 +371,10 @@ type sink struct {
 func (s *sink) Close() error       { return nil }
 func (s *sink) Checkpoint() []byte { return s.Bytes() }
 
-func (s *sink) Install() (err error) {
+func (s *sink) Install() error {
 	s.n.c.installed++
 	s.n.applied = wal.Position{Index: s.meta.Index, Term: s.meta.Term}
-	s.n.desc, _, err = pdpb.DecodeDescriptor(s.Bytes())
-	return errors.Join(err, ConfState(&s.n.desc).Equivalent(s.meta.ConfState))
+	d := pdpb.NewDec(s.Bytes())
+	s.n.desc = d.Descriptor()
+	return errors.Join(d.Done(), ConfState(&s.n.desc).Equivalent(s.meta.ConfState))
 }

@@ -66,10 +66,10 @@ func TestRefusals(t *testing.T) {
 			}
 		}
 		grow(100*MiB+1, ErrTooLarge, 0)
-		download := p.Hold(50 * MiB)
+		download := p.HoldFor(nil, 50*MiB)
 		grow(10*MiB, nil, 0)
 		for range 3 {
-			p.Hold(MiB)
+			p.HoldFor(nil, MiB)
 		}
 		grow(MiB, ErrBusy, time.Second)
 		go grow(MiB, nil, 0)
@@ -87,7 +87,7 @@ func TestRefusals(t *testing.T) {
 func TestReadWhileFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := NewPool(Limits{Shared: 4 * MiB, Max: 4 * MiB})
-		time.AfterFunc(time.Second, p.Hold(8*MiB).Release)
+		time.AfterFunc(time.Second, p.HoldFor(nil, 8*MiB).Release)
 		for _, c := range []struct {
 			bytes int64
 			reads int
@@ -121,7 +121,7 @@ func TestSharedGetsDoNotWaitForMemory(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := NewPool(Limits{Shared: 4 * MiB, Max: 4 * MiB})
-			defer time.AfterFunc(time.Second, p.Hold(c.held).Release).Stop()
+			defer time.AfterFunc(time.Second, p.HoldFor(nil, c.held).Release).Stop()
 			req := &regionpb.ReadRequest{Gets: true, MaxBytes: 2 * MiB}
 			var kvs []*mvccpb.KeyValue
 			for i, size := range c.values {

@@ -222,7 +222,7 @@ func TestPromptClientOvertakesOnlyNewcomers(t *testing.T) {
 		p := NewPool(Limits{Shared: 8 * MiB, Max: 8 * MiB})
 		old, recent, known := new(Client), new(Client), new(Client)
 		deliver(p.HoldFor(known, MiB))
-		full := p.Hold(16 * MiB)
+		full := p.HoldFor(nil, 16*MiB)
 		for _, c := range []*Client{old, recent, known} {
 			go p.AcquireFor(t.Context(), c, MiB, 1)
 			time.Sleep(headStart * 2 / 3)
@@ -340,7 +340,7 @@ func TestSmallMessagesDoNotKeepALargeOneOut(t *testing.T) {
 func TestFullQueueRefusesTheLongest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := NewPool(Limits{Shared: MiB, Max: MiB, Waiters: 4})
-		full := p.Hold(2 * MiB)
+		full := p.HoldFor(nil, 2*MiB)
 		results := make(chan string, 6)
 		many, few := new(Client), new(Client)
 		for i, c := range []*Client{many, many, many, many, few, many} {
@@ -388,7 +388,7 @@ func TestHalfBuiltListsDoNotKeepOthersOutOfTheQueue(t *testing.T) {
 				}()
 			}
 			synctest.Wait()
-			full := p.Hold(8 * MiB)
+			full := p.HoldFor(nil, 8*MiB)
 			close(filled)
 			synctest.Wait()
 

@@ -249,10 +249,7 @@ type Hold struct {
 	slow, late bool
 }
 
-// Hold charges memory that is already allocated, even beyond the capacity.
-func (p *Pool) Hold(bytes int64) *Hold { return p.HoldFor(nil, bytes) }
-
-// HoldFor is Hold on behalf of a client, which may be nil.
+// HoldFor charges memory that is already allocated, even beyond the capacity. The client may be nil.
 func (p *Pool) HoldFor(c *Client, bytes int64) *Hold { return p.seal(&Account{Client: c}, bytes) }
 
 // Acquire waits for room for a message of known size. One above Limits.Max waits for that much.
