@@ -53,19 +53,19 @@ func (b *blobRewrites) state() (target float64, paused bool, failure error) {
 
 func (e *Engine) valuePolicy() pebble.ValueSeparationPolicy {
 	p := valuesApart
-	if target, paused, _ := e.blobs.state(); paused {
+	if target, paused, _ := e.Reclaimer.blobs.state(); paused {
 		p.TargetGarbageRatio = 1
 	} else if target > 0 {
 		p.TargetGarbageRatio = target
 	}
-	movedAt := e.blobs.movedAt.Load()
+	movedAt := e.Reclaimer.blobs.movedAt.Load()
 	if e.mix.mostlyLarge() || movedAt != nil && time.Since(*movedAt) < movingFor {
 		p.MaxBlobReferenceDepth *= relaxedDepthFactor
 	}
 	if e.spaceIsShort() {
 		p.MaxBlobReferenceDepth = math.MaxInt32 // LSM compactions copy only keys
 	}
-	if e.separation.running() {
+	if e.Reclaimer.separation.running() {
 		p.MaxBlobReferenceDepth = 0
 	}
 	return p
@@ -78,31 +78,31 @@ func (e *Engine) onBlobRewrite(i pebble.BlobFileRewriteInfo) {
 	if i.Err == nil && i.Output.ValueSize < i.Input.ValueSize || errors.Is(i.Err, pebble.ErrCancelledCompaction) {
 		return
 	}
-	e.blobs.Lock()
-	defer e.blobs.Unlock()
-	e.blobs.pausedUntil, e.blobs.failure = time.Now().Add(blobRewritePause), i.Err
+	e.Reclaimer.blobs.Lock()
+	defer e.Reclaimer.blobs.Unlock()
+	e.Reclaimer.blobs.pausedUntil, e.Reclaimer.blobs.failure = time.Now().Add(blobRewritePause), i.Err
 }
 
 // rewriteBlobs returns when few dead values are left in blob files, or no more can be freed.
-func (e *Engine) rewriteBlobs(ctx context.Context, thorough bool) error {
+func (r *Reclaimer) rewriteBlobs(ctx context.Context, thorough bool) error {
 	target := blobGarbageReclaimed
 	if thorough {
 		target = blobGarbageThorough
 	}
-	e.blobs.resume(target)
-	defer e.blobs.resume(0)
+	r.blobs.resume(target)
+	defer r.blobs.resume(0)
 	for retried := false; ; {
-		if m := &e.db.Metrics().BlobFiles; float64(m.ValueSize-min(m.ValueSize, m.ReferencedValueSize))/float64(max(m.ValueSize, 1)) <= target {
+		if m := &r.db.Metrics().BlobFiles; float64(m.ValueSize-min(m.ValueSize, m.ReferencedValueSize))/float64(max(m.ValueSize, 1)) <= target {
 			return nil
 		}
-		if _, paused, err := e.blobs.state(); paused && retried {
+		if _, paused, err := r.blobs.state(); paused && retried {
 			return err
 		} else if paused { // that rewrite may have begun before its tables were replaced
 			retried = true
-			e.blobs.resume(target)
+			r.blobs.resume(target)
 		}
 		// Closing a snapshot makes Pebble look for work, and writes nothing.
-		if err := errors.Join(e.db.NewSnapshot().Close(), e.pause(ctx)); err != nil {
+		if err := errors.Join(r.db.NewSnapshot().Close(), r.pause(ctx)); err != nil {
 			return err
 		}
 	}

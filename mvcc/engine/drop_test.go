@@ -92,7 +92,7 @@ func TestValuesAreRewrittenLessOftenWhileReplicasMove(t *testing.T) {
 	usual := e.valuePolicy().MaxBlobReferenceDepth
 	succeeds(t, e.Discard(mvcc.Span{End: []byte("b")}))
 	moving := e.valuePolicy().MaxBlobReferenceDepth
-	e.blobs.movedAt.Store(new(time.Now().Add(-movingFor)))
+	e.Reclaimer.blobs.movedAt.Store(new(time.Now().Add(-movingFor)))
 	if after := e.valuePolicy().MaxBlobReferenceDepth; moving <= usual || after != usual {
 		t.Errorf("the depth is %d before a move, %d during it and %d afterwards", usual, moving, after)
 	}
@@ -153,7 +153,7 @@ func TestReclaimReturnsDiskSpace(t *testing.T) {
 				if c.restart {
 					e = openForDrop(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 				}
-				if err := e.Reclaim(t.Context()); err != nil {
+				if err := e.Reclaimer.Reclaim(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				if after := live(); after > before*6/10 {
@@ -177,10 +177,10 @@ func TestReclaimAll(t *testing.T) {
 	}
 	const garbageBytes = 111 << 10
 	limit := live() - garbageBytes*3/4
-	if err := errors.Join(e.Discard(mvcc.Span{Start: []byte("b1"), End: []byte("b2")}), e.Reclaim(t.Context())); err != nil || live() < limit {
+	if err := errors.Join(e.Discard(mvcc.Span{Start: []byte("b1"), End: []byte("b2")}), e.Reclaimer.Reclaim(t.Context())); err != nil || live() < limit {
 		t.Fatalf("Reclaim: %d bytes, want over %d: %v", live(), limit, err)
 	}
-	if err := e.ReclaimAll(t.Context()); err != nil || live() > limit {
+	if err := e.Reclaimer.ReclaimAll(t.Context()); err != nil || live() > limit {
 		t.Errorf("ReclaimAll: %d bytes, want under %d: %v", live(), limit, err)
 	}
 }

@@ -172,11 +172,7 @@ type Engine struct {
 	fatalErr    error         // set before that
 
 	installs installs // keeps GC away from spans that are being replaced
-	garbage  garbage
-	blobs    blobRewrites
 	mix      valueMix
-
-	separation *separation
 
 	rewriting sync.Mutex // held by a chunk of MVCC GC or of the migration, from its reads to its commit
 	migration migration
@@ -184,7 +180,8 @@ type Engine struct {
 	gc        gcLimits
 	importSeq atomic.Uint64 // names of import folders
 
-	Needed *NeededFiles
+	Needed    *NeededFiles
+	Reclaimer *Reclaimer
 }
 
 var _ mvcc.Store = (*Engine)(nil)
@@ -212,7 +209,8 @@ func Open(o Options) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Engine{o: o, Needed: needed, fatal: make(chan struct{}), separation: newSeparation(), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
+	e := &Engine{o: o, Needed: needed, fatal: make(chan struct{}), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
+	e.Reclaimer = &Reclaimer{engine: e, separation: newSeparation()}
 	e.o.FS = timedFS{withSpace(needed, o.Space), &e.diskOps}
 	e.pressure.growing.Store(true)
 	e.pacer = newPacer(o.MemTableBytes, func() bool { return o.MayPace != nil && o.MayPace() && !e.spaceIsShort() })
@@ -222,7 +220,7 @@ func Open(o Options) (*Engine, error) {
 	if err != nil {
 		return nil, fmt.Errorf("engine: open %s: %w", o.Dir, err)
 	}
-	e.db = db
+	e.db, e.Reclaimer.db = db, db
 	e.opened.Store(true)
 	e.summaries = summary.NewCache(e.walkRun, int(o.SummaryBytes))
 	e.reader = reader{src: dbSource{db, &e.iterators}, waste: new(waste)}
@@ -303,7 +301,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		EventListener: &pebble.EventListener{
 			BackgroundError: func(err error) {
 				if errors.Is(err, ErrNoRoom) {
-					e.garbage.refuse(err)
+					e.Reclaimer.refuse(err)
 				} else {
 					e.fail(fmt.Errorf("engine: background work: %w", err))
 				}
@@ -311,7 +309,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 			FlushBegin:         func(pebble.FlushInfo) { e.pacer.flushBegan() },
 			FlushEnd:           e.onFlushEnd,
 			BlobFileRewriteEnd: e.onBlobRewrite,
-			CompactionBegin:    func(c pebble.CompactionInfo) { e.separation.compactionBegan(c, e.spaceIsShort()) },
+			CompactionBegin:    func(c pebble.CompactionInfo) { e.Reclaimer.separation.compactionBegan(c, e.spaceIsShort()) },
 			CompactionEnd:      e.onCompactionEnd,
 			WriteStallBegin:    e.onStallBegin,
 			WriteStallEnd:      e.onStallEnd,

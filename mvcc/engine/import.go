@@ -201,7 +201,7 @@ func (i *Import) install(position []byte) error {
 	if err != nil {
 		return err
 	}
-	e.blobs.movedAt.Store(new(time.Now()))
+	e.Reclaimer.blobs.movedAt.Store(new(time.Now()))
 	defer e.Hurry()() // the ingest may wait for a flush
 	if err := e.counts.Replace(i.counts, func() error { return i.ingest(&rest, delta) }); err != nil {
 		return err
@@ -239,10 +239,10 @@ func (i *Import) ingest(rest *tables, delta totals) error {
 		return err
 	}
 	e.summaries.Forget(0, mvcc.Latest)
-	e.separation.relist()
+	e.Reclaimer.separation.relist()
 	e.count(delta)
 	if i.ownerless && delta.bytes < 0 {
-		e.garbage.dropped.Store(true)
+		e.Reclaimer.dropped.Store(true)
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ func (e *Engine) count(t totals) {
 	e.logical.Add(t.bytes)
 	e.live.Add(t.keys)
 	if t.bytes < 0 {
-		e.garbage.removed.Add(-t.bytes)
+		e.Reclaimer.removed.Add(-t.bytes)
 	}
 }
 

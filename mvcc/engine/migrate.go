@@ -128,7 +128,7 @@ func (e *Engine) Migrate() (rewritten int64, err error) {
 		return 0, err
 	}
 	m.set(s.next, s.passed)
-	e.garbage.removed.Add(s.rewritten)
+	e.Reclaimer.removed.Add(s.rewritten)
 	return s.rewritten, nil
 }
 

@@ -37,7 +37,7 @@ func migrateSome(t testing.TB, e *Engine, steps int) {
 	t.Helper()
 	for ; steps > 0 && e.Migrated() < 1; steps-- {
 		if _, err := e.Migrate(); errors.Is(err, ErrBusy) {
-			succeeds(t, e.pause(t.Context()))
+			succeeds(t, e.Reclaimer.pause(t.Context()))
 		} else {
 			succeeds(t, err)
 		}

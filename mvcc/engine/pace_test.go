@@ -118,8 +118,8 @@ func TestAwaitedWorkIsNotPaced(t *testing.T) {
 	}{
 		{"Flush", (*Engine).Flush, true, false},
 		{"Discard", func(e *Engine) error { return e.Discard(mvcc.Span{Start: []byte("k1")}) }, true, false},
-		{"ReclaimAll", func(e *Engine) error { return e.ReclaimAll(t.Context()) }, false, false},
-		{"Reclaim", func(e *Engine) error { return e.Reclaim(t.Context()) }, false, true},
+		{"ReclaimAll", func(e *Engine) error { return e.Reclaimer.ReclaimAll(t.Context()) }, false, false},
+		{"Reclaim", func(e *Engine) error { return e.Reclaimer.Reclaim(t.Context()) }, false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var e *Engine

@@ -118,7 +118,7 @@ func (e *Engine) onFlushEnd(info pebble.FlushInfo) {
 }
 
 func (e *Engine) onCompactionEnd(info pebble.CompactionInfo) {
-	e.separation.compactionEnded(info)
+	e.Reclaimer.separation.compactionEnded(info)
 	e.notify.kick()
 }
 

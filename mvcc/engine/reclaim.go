@@ -31,9 +31,16 @@ const (
 	reclaimPoll     = 10 * time.Millisecond
 )
 
-// garbage tracks removed data that still occupies files.
-type garbage struct {
-	running sync.Mutex   // held throughout Reclaim
+// Reclaimer rewrites an engine's files where Pebble would not, or too late: it returns the disk space of removed data,
+// compacts the deletions that slow reads down, and separates the values of received tables. None of that changes what
+// readers see. The engine's owner calls Reclaim, CompactSkipped and Separate periodically, and they run one at a time.
+type Reclaimer struct {
+	engine     *Engine
+	db         *pebble.DB
+	blobs      blobRewrites
+	separation *separation
+
+	running sync.Mutex   // held throughout each rewrite
 	removed atomic.Int64 // logical bytes, since the last Reclaim
 	dropped atomic.Bool  // some of them by Drop or Discard
 
@@ -42,39 +49,38 @@ type garbage struct {
 }
 
 // refuse ends a Reclaim that would wait for ever: Pebble repeats an LSM compaction that found no room ahead of all others.
-func (g *garbage) refuse(err error) {
-	if cancel := g.cancel.Load(); cancel != nil && g.refusals.Add(1) >= refusalsMax {
+func (r *Reclaimer) refuse(err error) {
+	if cancel := r.cancel.Load(); cancel != nil && r.refusals.Add(1) >= refusalsMax {
 		(*cancel)(err)
 	}
 }
 
 // Reclaim returns the disk space of collected versions and dropped spans, which Pebble would do only as further
 // writes arrive. Call it periodically: garbage that is not yet worth the rewrite is left for a later call.
-func (e *Engine) Reclaim(ctx context.Context) error { return e.reclaim(ctx, false) }
+func (r *Reclaimer) Reclaim(ctx context.Context) error { return r.reclaim(ctx, false) }
 
 // ReclaimAll is Reclaim however little garbage there is. Files that a Snapshot pins stay until it is closed.
-func (e *Engine) ReclaimAll(ctx context.Context) error {
-	defer e.Hurry()()
-	return e.reclaim(ctx, true)
+func (r *Reclaimer) ReclaimAll(ctx context.Context) error {
+	defer r.engine.Hurry()()
+	return r.reclaim(ctx, true)
 }
 
-func (e *Engine) reclaim(ctx context.Context, all bool) (err error) {
-	g := &e.garbage
-	g.running.Lock()
-	defer g.running.Unlock()
+func (r *Reclaimer) reclaim(ctx context.Context, all bool) (err error) {
+	r.running.Lock()
+	defer r.running.Unlock()
 	if !all {
-		if worth, err := e.worthReclaiming(); !worth || err != nil {
+		if worth, err := r.worthReclaiming(); !worth || err != nil {
 			return err
 		}
 	}
-	ctx, end := e.beginRewrites(ctx)
+	ctx, end := r.beginRewrites(ctx)
 	defer end()
-	thorough := all || e.spaceIsShort() || e.DiskBytes() <= reclaimBytesMin
-	removed := g.removed.Load()
-	g.dropped.Store(false)
+	thorough := all || r.engine.spaceIsShort() || r.engine.DiskBytes() <= reclaimBytesMin
+	removed := r.removed.Load()
+	r.dropped.Store(false)
 	// Smaller blob files may make room for an LSM compaction that did not fit.
 	for range 2 {
-		err = errors.Join(e.applyDeletions(ctx), e.rewriteBlobs(ctx, thorough), e.awaitUnlinks(ctx))
+		err = errors.Join(r.applyDeletions(ctx), r.rewriteBlobs(ctx, thorough), r.awaitUnlinks(ctx))
 		if !errors.Is(err, ErrNoRoom) {
 			break
 		}
@@ -82,16 +88,16 @@ func (e *Engine) reclaim(ctx context.Context, all bool) (err error) {
 	if err != nil {
 		return fmt.Errorf("engine: reclaim disk space: %w", cmp.Or(context.Cause(ctx), err))
 	}
-	g.removed.Add(-removed)
+	r.removed.Add(-removed)
 	return nil
 }
 
-// beginRewrites returns a context that ends if LSM compactions find no room. The caller holds garbage.running.
-func (e *Engine) beginRewrites(ctx context.Context) (_ context.Context, end func()) {
-	endReclaim := e.pacer.beginReclaim()
+// beginRewrites returns a context that ends if LSM compactions find no room. The caller holds r.running.
+func (r *Reclaimer) beginRewrites(ctx context.Context) (_ context.Context, end func()) {
+	endReclaim := r.engine.pacer.beginReclaim()
 	ctx, cancel := context.WithCancelCause(ctx)
-	e.garbage.refusals.Store(0)
-	e.garbage.cancel.Store(&cancel)
+	r.refusals.Store(0)
+	r.cancel.Store(&cancel)
 	return ctx, func() {
 		cancel(nil)
 		endReclaim()
@@ -100,12 +106,12 @@ func (e *Engine) beginRewrites(ctx context.Context) (_ context.Context, end func
 
 // worthReclaiming compares garbage with live data. The counter also sees memtables, and Pebble's estimates
 // survive a restart.
-func (e *Engine) worthReclaiming() (bool, error) {
-	levels, err := e.db.SSTables()
+func (r *Reclaimer) worthReclaiming() (bool, error) {
+	levels, err := r.db.SSTables()
 	if err != nil {
 		return false, fmt.Errorf("engine: list tables: %w", err)
 	}
-	dropped, shadowed := e.garbage.dropped.Load(), int64(0)
+	dropped, shadowed := r.dropped.Load(), int64(0)
 	for level, tables := range levels {
 		for _, t := range tables {
 			dropped = dropped || t.Virtual
@@ -115,21 +121,21 @@ func (e *Engine) worthReclaiming() (bool, error) {
 		}
 	}
 	ratio := reclaimRatio
-	if e.spaceIsShort() {
+	if r.engine.spaceIsShort() {
 		ratio *= reclaimUrgency
 	} else if dropped {
 		ratio *= 2
 	}
 	exceeds := func(garbage, live int64) bool { return garbage >= max(garbageBytesMin, live/ratio) }
-	m, logical := e.db.Metrics(), e.LogicalBytes()
+	m, logical := r.db.Metrics(), r.engine.LogicalBytes()
 	values := int64(m.BlobFiles.ValueSize)
-	dead := max(e.garbage.removed.Load(), values-min(logical, int64(m.BlobFiles.ReferencedValueSize)))
+	dead := max(r.removed.Load(), values-min(logical, int64(m.BlobFiles.ReferencedValueSize)))
 	return dropped && diskBytes(m) <= reclaimBytesMin || exceeds(dead, logical) || exceeds(shadowed, diskBytes(m)), nil
 }
 
 // applyDeletions compacts the present tombstones into the last level, and rewrites the tables that an excise has cut.
-func (e *Engine) applyDeletions(ctx context.Context) error {
-	levels, err := e.db.SSTables()
+func (r *Reclaimer) applyDeletions(ctx context.Context) error {
+	levels, err := r.db.SSTables()
 	if err != nil {
 		return err
 	}
@@ -139,19 +145,19 @@ func (e *Engine) applyDeletions(ctx context.Context) error {
 			ends = append(ends, t.Smallest.UserKey, t.Largest.UserKey)
 		}
 	}
-	if err := e.touch(ends); err != nil {
+	if err := r.touch(ends); err != nil {
 		return err
 	}
-	newest, err := e.newestFlushed()
+	newest, err := r.newestFlushed()
 	if err != nil {
 		return err
 	}
-	return e.compactDeletions(ctx, newest, nil, nil)
+	return r.compactDeletions(ctx, newest, nil, nil)
 }
 
 // newestFlushed returns the sequence number of the last write that is in a table.
-func (e *Engine) newestFlushed() (newest pebble.SeqNum, _ error) {
-	levels, err := e.db.SSTables()
+func (r *Reclaimer) newestFlushed() (newest pebble.SeqNum, _ error) {
+	levels, err := r.db.SSTables()
 	for _, t := range slices.Concat(levels...) {
 		newest = max(newest, t.LargestSeqNum)
 	}
@@ -160,9 +166,9 @@ func (e *Engine) newestFlushed() (newest pebble.SeqNum, _ error) {
 
 // compactDeletions takes the tombstones in [lower, upper), through newest, to the last level. Nil bounds select all keys.
 // It takes one table at a time, so that it needs little free space and other compactions get their turn.
-func (e *Engine) compactDeletions(ctx context.Context, newest pebble.SeqNum, lower, upper []byte) error {
+func (r *Reclaimer) compactDeletions(ctx context.Context, newest pebble.SeqNum, lower, upper []byte) error {
 	for ctx.Err() == nil {
-		levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(lower, upper))
+		levels, err := r.db.SSTables(pebble.WithKeyRangeFilter(lower, upper))
 		if err != nil {
 			return err
 		}
@@ -178,7 +184,7 @@ func (e *Engine) compactDeletions(ctx context.Context, newest pebble.SeqNum, low
 		if bytes.Compare(key, lower) < 0 {
 			key = lower
 		}
-		if err := e.db.Compact(ctx, key, comparer.ImmediateSuccessor(nil, key[:splitKey(key)]), false); err != nil {
+		if err := r.db.Compact(ctx, key, comparer.ImmediateSuccessor(nil, key[:splitKey(key)]), false); err != nil {
 			return err
 		}
 	}
@@ -186,32 +192,32 @@ func (e *Engine) compactDeletions(ctx context.Context, newest pebble.SeqNum, low
 }
 
 // awaitUnlinks waits until Pebble has deleted its obsolete files, which it does in the background.
-func (e *Engine) awaitUnlinks(ctx context.Context) error {
+func (r *Reclaimer) awaitUnlinks(ctx context.Context) error {
 	for {
-		if m := e.db.Metrics(); m.Table.ObsoleteCount == 0 && m.BlobFiles.ObsoleteCount == 0 {
+		if m := r.db.Metrics(); m.Table.ObsoleteCount == 0 && m.BlobFiles.ObsoleteCount == 0 {
 			return nil
 		}
-		if err := e.pause(ctx); err != nil {
+		if err := r.pause(ctx); err != nil {
 			return err
 		}
 	}
 }
 
-func (e *Engine) pause(ctx context.Context) error {
+func (r *Reclaimer) pause(ctx context.Context) error {
 	select {
 	case <-time.After(reclaimPoll):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-e.fatal:
-		return e.fatalErr
+	case <-r.engine.fatal:
+		return r.engine.fatalErr
 	}
 }
 
 // touch deletes unused keys beside keys, and flushes. A manual compaction rewrites a table only if a newer one
 // overlaps it; otherwise it moves the table, or skips it in the last level.
-func (e *Engine) touch(keys [][]byte) (err error) {
-	b := e.db.NewBatch()
+func (r *Reclaimer) touch(keys [][]byte) (err error) {
+	b := r.db.NewBatch()
 	defer func() { err = errors.Join(err, b.Close()) }()
 	for _, key := range keys {
 		before, after := unusedKeysAround(key)
@@ -222,7 +228,7 @@ func (e *Engine) touch(keys [][]byte) (err error) {
 	if err := b.Commit(pebble.NoSync); err != nil {
 		return err
 	}
-	return e.flush()
+	return r.engine.flush()
 }
 
 // unusedKeysAround returns two keys that enclose key and never hold a value.

@@ -170,20 +170,20 @@ func (s *separation) compactionEnded(c pebble.CompactionInfo) {
 }
 
 // UnseparatedBytes is the size of the tables that Separate has found and not rewritten yet.
-func (e *Engine) UnseparatedBytes() int64 { return e.separation.pendingBytes() }
+func (r *Reclaimer) UnseparatedBytes() int64 { return r.separation.pendingBytes() }
 
 // Separate rewrites one table of a snapshot with its values in blob files, and reports whether there was one. Call it
 // periodically, and again at once if there was. It waits while space is short, and for the migration, which rewrites
 // the same values.
-func (e *Engine) Separate(ctx context.Context) (found bool, err error) {
-	if e.o.TolerateCorruption || e.Migrated() < 1 {
+func (r *Reclaimer) Separate(ctx context.Context) (found bool, err error) {
+	if r.engine.o.TolerateCorruption || r.engine.Migrated() < 1 {
 		return false, nil
 	}
-	e.garbage.running.Lock()
-	defer e.garbage.running.Unlock()
-	s := e.separation
+	r.running.Lock()
+	defer r.running.Unlock()
+	s := r.separation
 	if s.beginListing() {
-		levels, err := e.db.SSTables(pebble.WithProperties())
+		levels, err := r.db.SSTables(pebble.WithProperties())
 		if err != nil {
 			s.relist()
 			return false, fmt.Errorf("engine: list tables: %w", err)
@@ -191,12 +191,12 @@ func (e *Engine) Separate(ctx context.Context) (found bool, err error) {
 		s.endListing(slices.Concat(levels...))
 	}
 	t, found := s.next()
-	if !found || e.spaceIsShort() {
+	if !found || r.engine.spaceIsShort() {
 		return false, nil
 	}
-	ctx, end := e.beginRewrites(ctx)
+	ctx, end := r.beginRewrites(ctx)
 	defer end()
-	if err := e.rewriteTable(ctx, t); err != nil {
+	if err := r.rewriteTable(ctx, t); err != nil {
 		return false, fmt.Errorf("engine: separate values: %w", cmp.Or(context.Cause(ctx), err))
 	}
 	s.finish(t.FileNum)
@@ -205,22 +205,22 @@ func (e *Engine) Separate(ctx context.Context) (found bool, err error) {
 
 // rewriteTable compacts a table with the deletion of two unused keys around its last one. Unlike touch, it ingests them:
 // a flush for each table would make level 0, and all that it overlaps, part of each rewrite.
-func (e *Engine) rewriteTable(ctx context.Context, t pebble.TableInfo) (err error) {
-	dir, err := e.newStagingDir(0)
+func (r *Reclaimer) rewriteTable(ctx context.Context, t pebble.TableInfo) (err error) {
+	dir, err := r.engine.newStagingDir(0)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, e.o.FS.RemoveAll(dir)) }()
+	defer func() { err = errors.Join(err, r.engine.o.FS.RemoveAll(dir)) }()
 	before, after := unusedKeysAround(t.Largest.UserKey)
-	staged := e.newTables(dir, "touch")
+	staged := r.engine.newTables(dir, "touch")
 	if err := errors.Join(staged.delete(before), staged.delete(after), staged.closeTable()); err != nil {
 		return err
 	}
-	if err := e.avoidStall(); err != nil {
+	if err := r.engine.avoidStall(); err != nil {
 		return err
 	}
-	if err := e.db.Ingest(ctx, staged.paths); err != nil {
+	if err := r.db.Ingest(ctx, staged.paths); err != nil {
 		return err
 	}
-	return e.db.Compact(ctx, before, after, false)
+	return r.db.Compact(ctx, before, after, false)
 }

@@ -67,7 +67,7 @@ func (s *separateStore) copyFrom(founder *separateStore, group uint64) {
 // settle returns how many tables were rewritten.
 func (s *separateStore) settle() (steps int) {
 	for ; steps < 100; steps++ {
-		found, err := s.Separate(s.t.Context())
+		found, err := s.Reclaimer.Separate(s.t.Context())
 		if succeeds(s.t, err); !found {
 			return steps
 		}
@@ -118,13 +118,13 @@ func TestSeparatedCopyReadsLikeAFounder(t *testing.T) {
 			added.checkReadsLike(founder, false)
 
 			added.space.short.Store(true)
-			if steps := added.settle(); steps != 0 || added.UnseparatedBytes() == 0 {
-				t.Errorf("on a tight disk, %d tables were rewritten, and %d bytes wait", steps, added.UnseparatedBytes())
+			if steps := added.settle(); steps != 0 || added.Reclaimer.UnseparatedBytes() == 0 {
+				t.Errorf("on a tight disk, %d tables were rewritten, and %d bytes wait", steps, added.Reclaimer.UnseparatedBytes())
 			}
 			added.space.short.Store(false)
 			added.settle()
 			added.checkReadsLike(founder, true)
-			if n := added.UnseparatedBytes(); n != 0 {
+			if n := added.Reclaimer.UnseparatedBytes(); n != 0 {
 				t.Errorf("%d bytes still wait", n)
 			}
 			got, _ := export(t, added.Engine, 1)
@@ -176,7 +176,7 @@ func TestSeparationRewritesEachTableOnce(t *testing.T) {
 			t.Errorf("group %d took %d steps and %d flushes", group, steps, added.Metrics().Flushes-flushes)
 		}
 	}
-	added.separation.relist()
+	added.Reclaimer.separation.relist()
 	if steps := added.settle(); steps != 0 {
 		t.Errorf("%d tables were rewritten again", steps)
 	}

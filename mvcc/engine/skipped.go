@@ -47,44 +47,44 @@ func (r reader) noteWaste(it *pebble.Iterator, first, last []byte) {
 
 // CompactSkipped removes the deletions on which reads have wasted about as much CPU as that takes. Call it
 // periodically. It does nothing on a disk that is short of space.
-func (e *Engine) CompactSkipped(ctx context.Context) error {
-	e.garbage.running.Lock()
-	defer e.garbage.running.Unlock()
-	round := e.waste.ledger.Begin()
+func (r *Reclaimer) CompactSkipped(ctx context.Context) error {
+	r.running.Lock()
+	defer r.running.Unlock()
+	round := r.engine.waste.ledger.Begin()
 	if round == nil {
 		return nil
 	}
 	defer round.End()
-	if e.spaceIsShort() {
+	if r.engine.spaceIsShort() {
 		return nil
 	}
-	ctx, end := e.beginRewrites(ctx)
+	ctx, end := r.beginRewrites(ctx)
 	defer end()
-	if err := e.compactRound(ctx, round); err != nil {
+	if err := r.compactRound(ctx, round); err != nil {
 		return fmt.Errorf("engine: compact deletions: %w", cmp.Or(context.Cause(ctx), err))
 	}
 	return nil
 }
 
-func (e *Engine) compactRound(ctx context.Context, round *skipped.Round) error {
+func (r *Reclaimer) compactRound(ctx context.Context, round *skipped.Round) error {
 	var ends [][]byte
 	for _, s := range round.Spans {
 		ends = append(ends, s.First, s.Last)
 	}
-	if err := e.touch(ends); err != nil {
+	if err := r.touch(ends); err != nil {
 		return err
 	}
-	newest, err := e.newestFlushed()
+	newest, err := r.newestFlushed()
 	if err != nil {
 		return err
 	}
 	for _, s := range round.Spans {
 		// Other LSM compactions meanwhile count too, so a busy engine spends less on this.
-		before := e.Metrics().CompactedBytes
-		if err := e.compactDeletions(ctx, newest, s.First, immediateSuccessor(nil, s.Last)); err != nil {
+		before := r.engine.Metrics().CompactedBytes
+		if err := r.compactDeletions(ctx, newest, s.First, immediateSuccessor(nil, s.Last)); err != nil {
 			return err
 		}
-		if !round.Spend(e.Metrics().CompactedBytes - before) {
+		if !round.Spend(r.engine.Metrics().CompactedBytes - before) {
 			break
 		}
 	}

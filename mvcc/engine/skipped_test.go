@@ -159,7 +159,7 @@ func TestReadsStopPayingForDeletions(t *testing.T) {
 				}
 				for range 2000 {
 					read(s.reader)
-					succeed(t, s.CompactSkipped(t.Context()))
+					succeed(t, s.Reclaimer.CompactSkipped(t.Context()))
 				}
 				if n := s.visits(read); n > 3*(shape.want+1) {
 					t.Errorf("%d records are visited to find %d", n, shape.want)

@@ -88,7 +88,7 @@ func checkHalfIsLeft(t *testing.T, e *Engine) {
 		}
 		return nil
 	}))
-	if worth, err := e.worthReclaiming(); intact != spaceKeys/2 || worth || err != nil {
+	if worth, err := e.Reclaimer.worthReclaiming(); intact != spaceKeys/2 || worth || err != nil {
 		t.Errorf("%d values are intact; more to reclaim: %v, %v", intact, worth, err)
 	}
 }
@@ -103,7 +103,7 @@ func TestReclaimAfterGC(t *testing.T) {
 			succeed(t, e.Flush())
 			e = openWithSpace(t, fs.CrashClone(vfs.CrashCloneCfg{}), nil)
 		}
-		succeed(t, e.Reclaim(t.Context()))
+		succeed(t, e.Reclaimer.Reclaim(t.Context()))
 		checkHalfIsLeft(t, e)
 	}
 }
@@ -129,11 +129,11 @@ func TestCompactionWithoutRoom(t *testing.T) {
 			putEvery(t, e, 2, 3, 100) // a second layer of blob files
 			collectHalf(t, e)
 			space.allowed.Store(int64(c.allowed))
-			if err := e.ReclaimAll(t.Context()); !errors.Is(err, ErrNoRoom) {
+			if err := e.Reclaimer.ReclaimAll(t.Context()); !errors.Is(err, ErrNoRoom) {
 				t.Fatalf("ReclaimAll: %v", err)
 			}
 			space.allowed.Store(1 << 30)
-			succeed(t, e.ReclaimAll(t.Context()))
+			succeed(t, e.Reclaimer.ReclaimAll(t.Context()))
 			checkHalfIsLeft(t, e)
 		})
 	}
@@ -150,11 +150,11 @@ func TestSmallBlobRewriteWithoutRoom(t *testing.T) {
 			putEvery(t, e, 5, 2, 1000)
 			collectHalf(t, e)
 			space.allowed.Store(allowed)
-			if err := e.ReclaimAll(t.Context()); err != nil && !errors.Is(err, ErrNoRoom) {
+			if err := e.Reclaimer.ReclaimAll(t.Context()); err != nil && !errors.Is(err, ErrNoRoom) {
 				t.Fatal(err)
 			}
 			space.allowed.Store(1 << 30)
-			succeed(t, e.ReclaimAll(t.Context()))
+			succeed(t, e.Reclaimer.ReclaimAll(t.Context()))
 		})
 	}
 }
@@ -193,7 +193,7 @@ func TestWritesWaitForSpace(t *testing.T) {
 	space.allowed.Store(1 << 30)
 	putEvery(t, e, 1, 2, spaceValueBytes)
 	collectHalf(t, e)
-	succeed(t, e.ReclaimAll(t.Context()))
+	succeed(t, e.Reclaimer.ReclaimAll(t.Context()))
 	if checkHalfIsLeft(t, e); space.waits.Load() == 0 {
 		t.Error("no write waited")
 	}

@@ -74,7 +74,7 @@ func (s *sustained) compact(from, to mvcc.Revision) {
 	if _, err := collect(s.b.Context(), s.Engine, mvcc.Span{}, from, to); err != nil {
 		s.b.Fatal(err)
 	}
-	if err := s.Reclaim(s.b.Context()); err != nil {
+	if err := s.Reclaimer.Reclaim(s.b.Context()); err != nil {
 		s.b.Fatal(err)
 	}
 }

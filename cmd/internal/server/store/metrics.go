@@ -129,7 +129,7 @@ func (c *storeCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descEngine, float64(e.CacheBytes), "cache")
 	gauge(descReadAmp, float64(e.ReadAmp))
 	gauge(descMigrated, c.cfg.Engine.Migrated())
-	gauge(descUnseparated, float64(c.cfg.Engine.UnseparatedBytes()))
+	gauge(descUnseparated, float64(c.cfg.Engine.Reclaimer.UnseparatedBytes()))
 	gauge(descCounted, float64(c.cfg.Engine.Counts().SpanKeys(mvcc.Span{})))
 	counter(descStalls, float64(e.WriteStalls))
 }

@@ -44,7 +44,7 @@ func (c *Collector) reclaimLoop(ctx context.Context, dropped <-chan time.Time) {
 		if diskspace.HoldRewrite(time.Since(lastDrop), c.cfg.Space.engineBytes.Load(), c.cfg.Space.Data.Short()) {
 			return nil
 		}
-		return c.cfg.Engine.Reclaim(ctx)
+		return c.cfg.Engine.Reclaimer.Reclaim(ctx)
 	}
 	for {
 		var err error
@@ -64,7 +64,7 @@ func (c *Collector) reclaimLoop(ctx context.Context, dropped <-chan time.Time) {
 			}
 			err = errors.Join(err, reclaim())
 		case <-skipped.C:
-			err = c.cfg.Engine.CompactSkipped(ctx)
+			err = c.cfg.Engine.Reclaimer.CompactSkipped(ctx)
 		case <-separate.C:
 			separate.Reset(separator.step(ctx))
 		case q := <-c.reclaims:
@@ -79,7 +79,7 @@ func (c *Collector) reclaimLoop(ctx context.Context, dropped <-chan time.Time) {
 func (c *Collector) reclaimAll(ctx context.Context) error {
 	err := c.trimWAL(ctx) // first, to make room for the engine's rewrites
 	if err == nil {
-		err = c.cfg.Engine.ReclaimAll(ctx)
+		err = c.cfg.Engine.Reclaimer.ReclaimAll(ctx)
 	}
 	c.cfg.Space.Data.Maintain(c.disk.sizes())
 	return err

@@ -15,12 +15,12 @@ type separator struct {
 
 // step rewrites a table if one needs it, and returns when to call it again.
 func (s *separator) step(ctx context.Context) time.Duration {
-	found, err := s.cfg.Engine.Separate(ctx)
+	found, err := s.cfg.Engine.Reclaimer.Separate(ctx)
 	if !found {
 		s.logged = time.Now()
 	} else if time.Since(s.logged) >= migrationLogEvery {
 		s.logged = time.Now()
-		s.cfg.Logger.Info("separating the values of received replicas", zap.Int64("remaining-bytes", s.cfg.Engine.UnseparatedBytes()))
+		s.cfg.Logger.Info("separating the values of received replicas", zap.Int64("remaining-bytes", s.cfg.Engine.Reclaimer.UnseparatedBytes()))
 	}
 	switch {
 	case found:
