@@ -16,9 +16,14 @@ import (
 )
 
 // nullStore is an engine without cost, so that what is measured is this package.
-type nullStore struct{}
+type nullStore struct {
+	mvcc.Store // for the reads that no benchmark makes
+}
 
 func (nullStore) Get([]byte, mvcc.Revision) (mvcc.Version, bool, error) {
+	return mvcc.Version{}, false, nil
+}
+func (nullStore) Head([]byte, mvcc.Revision) (mvcc.Version, bool, error) {
 	return mvcc.Version{}, false, nil
 }
 func (nullStore) Scan(mvcc.Span, mvcc.Revision, mvcc.ScanOptions, func(*mvcc.Version) bool) error {
