@@ -251,8 +251,9 @@ var aims = map[string]aim{
 	}),
 	// Buffers that overflow, and long logs to replay after a crash.
 	"tiny": vary(func(a *aim) { a.tiny, a.stores, a.flush, a.crash, a.restart = true, []int{1, 3, 3}, 6, 40, 60 }),
-	// Other cluster sizes, where stores lack replicas of some regions and of pd.
-	"sparse": vary(func(a *aim) { a.stores, a.replicas = []int{2, 4, 5, 5, 6, 7}, []int{3, 3, 5} }),
+	// Other cluster sizes, where stores lack replicas of some regions and of pd. With an even number of founders, the
+	// planner adds pd's last voter.
+	"sparse": vary(func(a *aim) { a.control, a.stores, a.replicas = true, []int{2, 4, 5, 5, 6, 7}, []int{3, 3, 5} }),
 	// Leaders and splits as the product's policy chooses them.
 	"policy": vary(func(a *aim) {
 		a.control, a.scheduler, a.regions, a.splits, a.transfer, a.partition = true, true, 8, 1, 0, 40
