@@ -168,7 +168,7 @@ func (a ahead) haveAll(req *pb.TxnRequest) bool {
 
 // readAhead reads what is wanted; a key that is wanted both ways is read whole. Nothing is read for
 // the sake of a single key.
-func (r *Router) readAhead(ctx context.Context, v view, w wanted) (ahead, error) {
+func (r *reader) readAhead(ctx context.Context, v view, w wanted) (ahead, error) {
 	if len(w.whole)+len(w.bare) < 2 && !w.twice {
 		return nil, nil
 	}
@@ -188,8 +188,8 @@ func (r *Router) readAhead(ctx context.Context, v view, w wanted) (ahead, error)
 }
 
 // readKeys reads ascending keys, several regions at a time.
-func (r *Router) readKeys(ctx context.Context, v view, noValues bool, keys [][]byte, into ahead) error {
-	regions := r.oracle.Regions()
+func (r *reader) readKeys(ctx context.Context, v view, noValues bool, keys [][]byte, into ahead) error {
+	regions := r.directory.Regions()
 	var groups [][][]byte
 	for rest := keys; len(rest) > 0; {
 		n := len(rest)
@@ -229,7 +229,7 @@ func keysOf(s mvcc.Span, keys [][]byte) int {
 
 // readGroup reads keys that lie in one region, as far as is known: it looks for the region anew for
 // every reply.
-func (r *Router) readGroup(ctx context.Context, v view, noValues bool, keys [][]byte) (out []*mvccpb.KeyValue, err error) {
+func (r *reader) readGroup(ctx context.Context, v view, noValues bool, keys [][]byte) (out []*mvccpb.KeyValue, err error) {
 	for b := r.backoff(); len(keys) > 0; {
 		kvs, rest, err := r.readKeysOnce(ctx, v, noValues, keys)
 		switch {
@@ -246,8 +246,8 @@ func (r *Router) readGroup(ctx context.Context, v view, noValues bool, keys [][]
 	return out, nil
 }
 
-func (r *Router) readKeysOnce(ctx context.Context, v view, noValues bool, keys [][]byte) (kvs []*mvccpb.KeyValue, rest [][]byte, err error) {
-	d, ok := find(r.oracle.Regions(), keys[0])
+func (r *reader) readKeysOnce(ctx context.Context, v view, noValues bool, keys [][]byte) (kvs []*mvccpb.KeyValue, rest [][]byte, err error) {
+	d, ok := find(r.directory.Regions(), keys[0])
 	if !ok {
 		return nil, nil, ErrNoRegion
 	}

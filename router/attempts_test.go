@@ -14,6 +14,7 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 
@@ -49,8 +50,19 @@ func (s *grantingStores) Lock(context.Context, pdpb.Descriptor, *regionpb.LockRe
 }
 func (s *grantingStores) Release(pdpb.Descriptor, *regionpb.ReleaseRequest) { s.released++ }
 
+// LeaderStore knows no leader, so every attempt locks first.
+func (s *grantingStores) LeaderStore(*pdpb.Descriptor) raftid.StoreID { return 0 }
+
+func (s *grantingStores) Renew(pdpb.Descriptor, *regionpb.ReleaseRequest) {}
+
+// lockingJob makes no direct attempt.
+type lockingJob struct{ job }
+
+func (lockingJob) wantsDirect(context.Context) bool { return false }
+
 // wantingJob always finds its locks to be of too little; the first news times it finds out why.
 type wantingJob struct {
+	lockingJob
 	news, evaluated int
 }
 
@@ -117,7 +129,7 @@ func (s *busyStores) Release(pdpb.Descriptor, *regionpb.ReleaseRequest) {
 }
 
 // twoParts is a job with two participants that finds nothing to do.
-type twoParts struct{}
+type twoParts struct{ lockingJob }
 
 func (twoParts) participants(context.Context, []pdpb.Descriptor) ([]participant, error) {
 	return []participant{{region: pdpb.Descriptor{ID: 1}}, {region: pdpb.Descriptor{ID: 2}}}, nil

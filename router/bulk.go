@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/mvcc"
-	"braid/pd/pdpb"
 	"braid/region/regionpb"
 )
 
@@ -19,13 +18,8 @@ import (
 // errListFull stops a deletion at the first key that is not listed.
 var errListFull = errors.New("router: too many effects to list")
 
-// bulkEnabled reports whether all members understand bulk effects and lock renewals.
-func (r *Router) bulkEnabled() bool {
-	return r.bulkSeen.Load() || r.opts.Level != nil && r.opts.Level() >= pdpb.LevelMembership
-}
-
-func (r *Router) listFull(effects, bytes int) bool {
-	return (effects >= r.opts.BulkKeys || bytes >= r.opts.BulkBytes) && r.bulkEnabled()
+func (o *Options) listFull(effects, bytes int) bool {
+	return effects >= o.BulkKeys || bytes >= o.BulkBytes
 }
 
 // deleteUnlisted deletes the keys of a span with bulk effects, and returns their number. Keys that the transaction
@@ -49,7 +43,7 @@ func (e *evaluation) deleteUnlisted(ctx context.Context, span mvcc.Span) (delete
 			pieces = append(pieces, piece)
 		}
 	}
-	counts, err := e.r.countLocked(ctx, e.p, pieces)
+	counts, err := e.r.reader.countLocked(ctx, e.p, pieces)
 	if err != nil {
 		return 0, err
 	}
@@ -69,30 +63,14 @@ func (e *evaluation) deleteUnlisted(ctx context.Context, span mvcc.Span) (delete
 // countLocked counts the keys of locked spans. It reads each replica's newest state, which equals that at the point
 // and cannot be compacted away. If a lock was lost, the prepare fails (T1). It scans, because replicas delete no more
 // keys than it finds, and a stored count could be wrong (T8).
-func (r *Router) countLocked(ctx context.Context, p point, spans []mvcc.Span) ([]int64, error) {
+func (r *reader) countLocked(ctx context.Context, p point, spans []mvcc.Span) ([]int64, error) {
 	counts := make([]int64, len(spans))
-	err := inParallel(ctx, r.opts.CountWorkers, len(spans), func(ctx context.Context, i int) (err error) {
-		counts[i], err = r.countByScan(ctx, p.view(0), spans[i])
+	err := inParallel(ctx, r.opts.CountWorkers, len(spans), func(ctx context.Context, i int) error {
+		sum, _, err := r.measureSpan(ctx, p.view(0), spans[i], byScan)
+		counts[i] = sum.Keys
 		return err
 	})
 	return counts, err
-}
-
-// countByScan has the replicas scan a span. If one is too old to confirm that, it reads the keys itself.
-func (r *Router) countByScan(ctx context.Context, v view, span mvcc.Span) (int64, error) {
-	sum, scanned, err := r.measureSpan(ctx, v, span, byScan)
-	if err != nil || scanned {
-		return sum.Keys, err
-	}
-	var keys int64
-	for s := r.scan(v, selection{keysOnly: true}, span); !s.done; {
-		kvs, err := s.next(ctx, 0)
-		if err != nil {
-			return 0, err
-		}
-		keys += int64(len(kvs))
-	}
-	return keys, nil
 }
 
 // deleteSpan deletes the keys of a range. keep, if not nil, gets each of them with its value.
@@ -100,7 +78,7 @@ func (e *evaluation) deleteSpan(ctx context.Context, span mvcc.Span, keep func(*
 	var unlisted *mvcc.Span
 	// Values are not needed without keep, but leases are. A scan for each gap is affordable, because the gap then closes.
 	err = e.each(ctx, selection{noValues: keep == nil}, span, e.cleared.gaps(span), func(kv *mvccpb.KeyValue) error {
-		if unlisted == nil && e.r.listFull(len(e.effects), e.bytes) {
+		if unlisted == nil && e.r.opts.listFull(len(e.effects), e.bytes) {
 			markLong(ctx)
 			if unlisted = (&mvcc.Span{Start: kv.Key, End: span.End}); keep == nil {
 				return errListFull
@@ -112,7 +90,8 @@ func (e *evaluation) deleteSpan(ctx context.Context, span mvcc.Span, keep func(*
 			}
 		}
 		deleted++
-		return e.write(regionpb.Effect{Key: kv.Key, Delete: true, Detach: kv.Lease}, nil)
+		e.write(regionpb.Effect{Key: kv.Key, Delete: true, Detach: kv.Lease}, nil)
+		return nil
 	})
 	if unlisted != nil && (err == nil || errors.Is(err, errListFull)) {
 		var n int64

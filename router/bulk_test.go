@@ -13,21 +13,21 @@ import (
 	"braid/router/routertest"
 )
 
-// miscountingStore is a replica of release 0.6 with a wrong stored count.
+// miscountingStore has a wrong stored count.
 type miscountingStore struct{ *routertest.Store }
 
 func (s miscountingStore) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
 	resp, err := s.Store.Read(ctx, d, req)
-	if err == nil && req.CountOnly {
+	if err == nil && req.CountOnly && !req.WantScan {
 		resp = &regionpb.ReadResponse{Rev: resp.Rev, Now: resp.Now, Count: resp.Count - 5}
 	}
 	return resp, err
 }
 
-func TestDeletionTrustsNoCountOfAnOlderReplica(t *testing.T) {
+func TestDeletionTrustsNoStoredCount(t *testing.T) {
 	const keys = 40
 	s := miscountingStore{routertest.New("k20")}
-	r := router.New(s, s, router.Options{BulkKeys: 2, Level: func() pdpb.Level { return pdpb.LevelMax }})
+	r := router.New(s, s, router.Options{BulkKeys: 2})
 	for i := range keys {
 		if _, err := r.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "k%02d", i)}); err != nil {
 			t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 )
 
 // compares evaluates a list of compares in a snapshot, of which some keys are there; all must hold.
-func (r *Router) compares(ctx context.Context, v view, a ahead, list []*pb.Compare) (bool, error) {
+func (r *reader) compares(ctx context.Context, v view, a ahead, list []*pb.Compare) (bool, error) {
 	for _, c := range list {
 		ok, err := r.compare(ctx, v, a, c)
 		if !ok || err != nil {
@@ -21,7 +21,7 @@ func (r *Router) compares(ctx context.Context, v view, a ahead, list []*pb.Compa
 }
 
 // compare evaluates one compare: every key of its range must satisfy it.
-func (r *Router) compare(ctx context.Context, v view, a ahead, c *pb.Compare) (bool, error) {
+func (r *reader) compare(ctx context.Context, v view, a ahead, c *pb.Compare) (bool, error) {
 	if kv, ok := a[string(c.Key)]; ok && len(c.RangeEnd) == 0 {
 		if kv == nil {
 			return etcdrule.HoldsWithoutKey(c), nil

@@ -16,6 +16,7 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
 	"braid/router/routertest"
@@ -30,6 +31,9 @@ type frozenStore struct {
 func (s *frozenStore) Lock(context.Context, pdpb.Descriptor, *regionpb.LockRequest) (regionpb.LockGrant, error) {
 	return regionpb.LockGrant{ID: regionpb.LockID{Term: 1, Seq: 1}}, nil
 }
+
+// LeaderStore knows no leader, so that the router evaluates every transaction.
+func (s *frozenStore) LeaderStore(*pdpb.Descriptor) raftid.StoreID { return 0 }
 
 func (s *frozenStore) Prepare(context.Context, pdpb.Descriptor, *regionpb.PrepareRequest) (mvcc.Revision, error) {
 	return 2, nil
@@ -186,7 +190,7 @@ func (shape txnShape) build(n int) (*router.Router, *pb.TxnRequest) {
 			req.Success = append(req.Success, step(slotOf(i, n), i))
 		}
 	}
-	return router.New(s, s, router.Options{BulkKeys: shape.bulkKeys, Level: func() pdpb.Level { return pdpb.LevelMax }}), req
+	return router.New(s, s, router.Options{BulkKeys: shape.bulkKeys}), req
 }
 
 // The sizes of BenchmarkLargeTxn, in slots.

@@ -76,10 +76,9 @@ func (c counts) put(span mvcc.Span, rev mvcc.Revision, n int64) {
 	}
 }
 
-// tail is Router.count for the regions that follow a page. A node counts them once for all pages of a list.
-func (c regionCounter) tail(ctx context.Context, v view, span mvcc.Span) (int64, error) {
-	r := c.r
-	regions := overlapping(r.oracle.Regions(), span)
+// countTail is count for the regions that follow a page. A node counts them once for all pages of a list.
+func (r *reader) countTail(ctx context.Context, v view, span mvcc.Span) (int64, error) {
+	regions := overlapping(r.directory.Regions(), span)
 	if len(regions) == 0 || len(span.End) > countKeyMax || !bytes.Equal(regions[0].Span.Start, span.Start) {
 		return r.count(ctx, v, span)
 	}
@@ -88,7 +87,7 @@ func (c regionCounter) tail(ctx context.Context, v view, span mvcc.Span) (int64,
 	if i, ok := slices.BinarySearchFunc(tails, span.Start, func(t tail, key []byte) int { return bytes.Compare(t.start, key) }); ok {
 		return tails[i].keys, nil
 	}
-	each, err := c.each(ctx, v, span, regions)
+	each, err := r.countEach(ctx, v, span, regions)
 	if err != nil {
 		return 0, err
 	}

@@ -27,6 +27,10 @@ type participant struct {
 
 // job is what an attempt does, once the locks are held.
 type job interface {
+	// wantsDirect reports whether the first attempt should lock, evaluate and prepare in one call.
+	wantsDirect(ctx context.Context) bool
+	// tryDirect is attempt.run for that attempt.
+	tryDirect(ctx context.Context, a *attempt) (*pb.TxnResponse, error)
 	// participants says what to lock, in the order of keys (T5). It is asked anew for each attempt.
 	participants(ctx context.Context, regions []pdpb.Descriptor) ([]participant, error)
 	// evaluate decides at a read point that was asked for after the last grant. An error is the
@@ -197,7 +201,7 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 	keeper, furthest := &lockKeeper{r: r}, 0
 	hold := &fenceHold{take: r.opts.HoldFence}
 	defer hold.end()
-	for b, direct := r.backoff(), r.directJob(ctx, j); ; direct = nil {
+	for b, direct := r.backoff(), j.wantsDirect(ctx); ; direct = false {
 		a := &attempt{r: r, job: j, eager: eager, keeper: keeper, hold: hold}
 		var err error
 		if a.fence, err = r.permitted(ctx, fence); err != nil {
@@ -206,8 +210,8 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 		hold.onPermit(a.fence)
 		stage.Enter(ctx, stage.TxnLock)
 		var resp *pb.TxnResponse
-		if direct != nil {
-			resp, err = direct.tryDirect(ctx, a)
+		if direct {
+			resp, err = j.tryDirect(ctx, a)
 		} else {
 			resp, err = a.run(ctx, age, fresh, &furthest)
 		}
@@ -218,7 +222,7 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 		if age == 0 {
 			age = a.lockID // what was tried first goes first, else a large transaction would starve
 		}
-		if len(a.parts) >= manyRegions && r.bulkEnabled() {
+		if len(a.parts) >= manyRegions {
 			keeper.long.Store(true)
 		}
 		if codeOf(err) == regionpb.LockBusy {
@@ -238,7 +242,7 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 			fence = a.fence + 1
 		}
 		fresh = codeOf(err) == regionpb.Aborted
-		if direct != nil {
+		if direct {
 			continue
 		}
 		if werr := b.wait(ctx); werr != nil {
@@ -427,7 +431,7 @@ func (a *attempt) finish(ctx context.Context) (*pb.TxnResponse, error) {
 
 func (a *attempt) release(part int) {
 	d := a.parts[part].region
-	a.r.stores.Release(d, &regionpb.ReleaseRequest{Region: d.ID, Attempt: a.lockID, Store: a.grants[part].Store})
+	a.r.leaders.Release(d, &regionpb.ReleaseRequest{Region: d.ID, Attempt: a.lockID, Store: a.grants[part].Store})
 }
 
 // lock asks a region for its locks, again while it has no leader, if it is the first: a grant binds
@@ -437,7 +441,7 @@ func (a *attempt) lock(ctx context.Context, part int, age pdpb.AttemptID) (regio
 	p := &a.parts[part]
 	req := &regionpb.LockRequest{Region: p.region.ID, Epoch: p.region.Epoch, Attempt: a.lockID, Age: age, Locks: p.locks, Term: p.term, Heads: p.heads, Now: a.eager && a.c.Eager(), Fence: a.fence}
 	for b := a.r.backoff(); ; {
-		g, err := a.r.stores.Lock(ctx, p.region, req)
+		g, err := a.r.leaders.Lock(ctx, p.region, req)
 		if err == nil {
 			a.keeper.add(heldLock{&p.region, regionpb.ReleaseRequest{Region: p.region.ID, Attempt: a.lockID, Store: g.Store}})
 		}
@@ -537,6 +541,6 @@ func (a *attempt) prepare(ctx context.Context, part int) reply {
 	if a.out.records != nil {
 		req.Records = a.out.records[part]
 	}
-	rev, err := a.r.stores.Prepare(ctx, d, req)
+	rev, err := a.r.leaders.Prepare(ctx, d, req)
 	return reply{kind: txn.Prepare, part: part, rev: rev, err: err}
 }

@@ -14,41 +14,6 @@ import (
 	"braid/router/txn"
 )
 
-// DirectStores is implemented by Stores that can lock, evaluate and prepare in one call (T7).
-type DirectStores interface {
-	// LeaderStore returns the store that presumably leads a region, or 0.
-	LeaderStore(region *pdpb.Descriptor) raftid.StoreID
-	// PrepareDirect sends a request without blocking. It calls reply once, with a result like that of Stores.Prepare,
-	// and possibly after ctx has ended. reply must not block.
-	PrepareDirect(ctx context.Context, store raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error))
-}
-
-func (r *Router) directEnabled() bool {
-	return r.opts.Level != nil && r.opts.Level() >= pdpb.LevelDirect
-}
-
-// directJob is a job that can begin with a direct attempt (T7).
-type directJob interface {
-	// wantsDirect reports whether it should.
-	wantsDirect(ctx context.Context) bool
-	// tryDirect is attempt.run for that attempt.
-	tryDirect(ctx context.Context, a *attempt) (*pb.TxnResponse, error)
-}
-
-var (
-	_ directJob = (*txnJob)(nil)
-	_ directJob = (*revokeJob)(nil)
-)
-
-// directJob returns the job if it should begin with a direct attempt, or nil.
-func (r *Router) directJob(ctx context.Context, j job) directJob {
-	d, ok := j.(directJob)
-	if _, can := r.stores.(DirectStores); ok && can && r.directEnabled() && d.wantsDirect(ctx) {
-		return d
-	}
-	return nil
-}
-
 func (j *txnJob) wantsDirect(context.Context) bool {
 	return len(j.homes) == 0 && !j.unregistered && txn.CanPrepareDirect(j.req) && j.r.direct.Allow()
 }
@@ -105,8 +70,7 @@ var errRegisterFirst = errors.New("router: register the region first")
 // registerDirect executes a write in one attempt with its region's registration for a lease, which saves a cut (L14).
 func (p *proposer) registerDirect(ctx context.Context, lease int64) (*pb.TxnResponse, error) {
 	r, w := p.r, p.write
-	if _, can := r.stores.(DirectStores); !can || !r.directEnabled() || w.Txn == nil || len(w.Tokens) > 0 ||
-		!txn.CanRegisterDirect(w.Txn, lease) || !r.directRegistrations.Allow() {
+	if w.Txn == nil || len(w.Tokens) > 0 || !txn.CanRegisterDirect(w.Txn, lease) || !r.directRegistrations.Allow() {
 		return nil, errRegisterFirst
 	}
 	defer stage.Enter(ctx, stage.Other)
@@ -134,13 +98,13 @@ type directPlan func(id pdpb.AttemptID, fence pdpb.Fence, leaderOf func(*pdpb.De
 
 // runDirect is run for a direct attempt. a.out.fill makes its response.
 func (a *attempt) runDirect(ctx context.Context, plan directPlan) (_ *pb.TxnResponse, err error) {
-	r, stores := a.r, a.r.stores.(DirectStores)
+	r := a.r
 	if a.id, err = r.oracle.Attempt(ctx, false); err != nil {
 		a.again = readAgain(err)
 		return nil, err
 	}
 	a.lockID = a.id
-	calls := plan(a.id, a.fence, stores.LeaderStore)
+	calls := plan(a.id, a.fence, r.leaders.LeaderStore)
 	if calls == nil {
 		a.again = true
 		return nil, regionpb.ErrorOf(regionpb.NotLeader)
@@ -164,7 +128,7 @@ func (a *attempt) runDirect(ctx context.Context, plan directPlan) (_ *pb.TxnResp
 		switch todo = todo[1:]; do.Kind {
 		case txn.Prepare:
 			call := &calls[do.Part]
-			stores.PrepareDirect(ctx, call.Store, &call.Request, func(rev mvcc.Revision, err error) { replies <- reply{part: do.Part, rev: rev, err: err} })
+			r.leaders.PrepareDirect(ctx, call.Store, &call.Request, func(rev mvcc.Revision, err error) { replies <- reply{part: do.Part, rev: rev, err: err} })
 		case txn.AskAbort:
 			todo = append(todo, a.c.Asked(a.abort(ctx))...)
 		}

@@ -12,7 +12,6 @@ import (
 
 	"braid/mvcc"
 	"braid/mvcc/etcdrule"
-	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router/budget"
 )
@@ -30,7 +29,6 @@ type evaluation struct {
 	effects  []regionpb.Effect           // in the order in which the transaction names them (R1)
 	changed  bool                        // there are some
 	bytes    int                         // of them
-	parts    map[pdpb.RegionID]int       // the same by region, once bytes is above the limit of one
 	own      map[string]*mvccpb.KeyValue // nil for a deleted key
 	written  keySet                      // the keys of own, except those that a range deletion has covered since
 	cleared  spanSet                     // deleted ranges: nothing lives there but what own has
@@ -101,7 +99,7 @@ func (r *Router) evaluateUnlocked(ctx context.Context, p point, req *pb.TxnReque
 func (e *evaluation) readOperands(ctx context.Context, way *path) (err error) {
 	var w wanted
 	w.operands(way)
-	if e.operands, err = e.r.readAhead(ctx, e.p.view(e.p.rev), w); e.operands == nil {
+	if e.operands, err = e.r.reader.readAhead(ctx, e.p.view(e.p.rev), w); e.operands == nil {
 		e.operands = way.got
 	} else {
 		maps.Copy(e.operands, way.got)
@@ -257,7 +255,7 @@ func (e *evaluation) get(ctx context.Context, key []byte) (*mvccpb.KeyValue, err
 	if kv, ok := e.operands[string(key)]; ok {
 		return kv, nil
 	}
-	s := e.r.scan(e.p.view(e.p.rev), selection{}, mvcc.Key(key))
+	s := e.r.reader.scan(e.p.view(e.p.rev), selection{}, mvcc.Key(key))
 	for !s.done {
 		kvs, err := s.next(ctx, 0)
 		if err != nil {
@@ -270,39 +268,11 @@ func (e *evaluation) get(ctx context.Context, key []byte) (*mvccpb.KeyValue, err
 	return nil, nil
 }
 
-// write makes an effect visible to what follows; nil kv deletes. At level 1 it fails when the part of the key's
-// region has become larger than a region takes: it would be refused there, after all of it was read.
-func (e *evaluation) write(f regionpb.Effect, kv *mvccpb.KeyValue) error {
+// write makes an effect visible to what follows; nil kv deletes.
+func (e *evaluation) write(f regionpb.Effect, kv *mvccpb.KeyValue) {
 	e.effects, e.changed = append(e.effects, f), true
 	e.bytes += f.Size()
-	switch {
-	case e.bytes <= e.r.opts.PartBytesMax, e.r.bulkEnabled():
-	case e.parts == nil:
-		e.parts = map[pdpb.RegionID]int{}
-		for i := range e.effects {
-			if err := e.count(&e.effects[i]); err != nil {
-				return err
-			}
-		}
-	default:
-		if err := e.count(&f); err != nil {
-			return err
-		}
-	}
 	e.own[string(f.Key)] = kv
-	return nil
-}
-
-// count adds an effect to the part of its region.
-func (e *evaluation) count(f *regionpb.Effect) error {
-	d, ok := find(e.r.oracle.Regions(), f.Key)
-	if !ok {
-		return ErrNoRegion
-	}
-	if e.parts[d.ID] += f.Size(); e.parts[d.ID] > e.r.opts.PartBytesMax {
-		return regionpb.ErrorOf(regionpb.TooLarge)
-	}
-	return nil
 }
 
 func (e *evaluation) put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, error) {
@@ -327,13 +297,11 @@ func (e *evaluation) put(ctx context.Context, req *pb.PutRequest) (*pb.PutRespon
 	state, f.Detach = etcdrule.Put(req, state)
 	next.Version, next.Value, next.Lease = state.Version, state.Value, state.Lease
 	f.Version, f.Value, f.Lease = state.Version, state.Value, state.Lease
-	if _, written := e.own[string(req.Key)]; req.IgnoreValue && prev != nil && !written && e.r.listFull(0, e.bytes) {
+	if _, written := e.own[string(req.Key)]; req.IgnoreValue && prev != nil && !written && e.r.opts.listFull(0, e.bytes) {
 		f.Value, f.KeepValue = nil, true
 	}
 	e.written.add(req.Key)
-	if err := e.write(f, next); err != nil {
-		return nil, err
-	}
+	e.write(f, next)
 	e.stamp(&resp.Header.Revision)
 	return resp, nil
 }
@@ -355,7 +323,7 @@ func (e *evaluation) deleteRange(ctx context.Context, req *pb.DeleteRangeRequest
 				resp.PrevKvs = append(resp.PrevKvs, e.show(kv))
 			}
 			e.written.add(kv.Key)
-			err = e.write(regionpb.Effect{Key: kv.Key, Delete: true, Detach: kv.Lease}, nil)
+			e.write(regionpb.Effect{Key: kv.Key, Delete: true, Detach: kv.Lease}, nil)
 		}
 	} else {
 		resp.Deleted, err = e.deleteSpan(ctx, rangeSpan(req.Key, req.RangeEnd), keep)
@@ -384,7 +352,7 @@ func (e *evaluation) each(ctx context.Context, sel selection, span mvcc.Span, sc
 		return nil
 	}
 	for _, part := range scans {
-		s := e.r.chargedScan(budget.From(ctx), e.p.view(e.p.rev), sel, part)
+		s := e.r.reader.chargedScan(budget.From(ctx), e.p.view(e.p.rev), sel, part)
 		for s.skip(&e.cleared); !s.done; s.skip(&e.cleared) {
 			kvs, err := s.next(ctx, int64(e.r.opts.BulkKeys)+1)
 			if err != nil {
@@ -417,7 +385,7 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 		}
 		resp := e.operands.get(req, rev)
 		if resp == nil {
-			if resp, err = e.r.rangeAt(ctx, req, rangeSpan(req.Key, req.RangeEnd), e.p, rev); err != nil {
+			if resp, err = e.r.reader.rangeAt(ctx, req, rangeSpan(req.Key, req.RangeEnd), e.p, rev); err != nil {
 				return nil, err
 			}
 		}

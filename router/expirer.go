@@ -89,7 +89,7 @@ func (s *expirySize) measure(ctx context.Context, ids []int64) error {
 	}
 	var keys [][]byte
 	for _, span := range spans {
-		err := s.r.attached(ctx, s.p, span, ids, func(_ int64, key []byte) error {
+		err := s.r.reader.attached(ctx, s.p, span, ids, func(_ int64, key []byte) error {
 			keys = append(keys, key)
 			return s.add(2*len(key) + deletionOverhead)
 		})
@@ -107,7 +107,7 @@ func (s *expirySize) measure(ctx context.Context, ids []int64) error {
 
 // spans returns where any of the leases may have keys.
 func (s *expirySize) spans(ctx context.Context, ids []int64) ([]mvcc.Span, error) {
-	records, err := s.r.records(ctx, s.p, ids)
+	records, err := s.r.reader.records(ctx, s.p, ids)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func (s *expirySize) spans(ctx context.Context, ids []int64) ([]mvcc.Span, error
 // addValues reads one page of sorted keys, and returns the others.
 func (s *expirySize) addValues(ctx context.Context, keys [][]byte) (rest [][]byte, err error) {
 	read := 0
-	resp, err := s.r.ask(ctx, keys[0], func(d *pdpb.Descriptor) *regionpb.ReadRequest {
+	resp, err := s.r.reader.ask(ctx, keys[0], func(d *pdpb.Descriptor) *regionpb.ReadRequest {
 		read = keysOf(d.Span, keys)
 		return &regionpb.ReadRequest{
 			Cut: s.p.cut, Rev: s.p.rev, Keys: keys[:read], MaxBytes: sharedRevisionBytes,

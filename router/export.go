@@ -15,9 +15,9 @@ import (
 // because old versions that it had not read yet were removed each time.
 var ErrOvertaken = errors.New("router: compactions overtook the export each time it was begun")
 
-// Export receives the store as it is at one revision: the living keys in the order of their keys, a
+// Receiver takes the store as it is at one revision: the living keys in the order of their keys, a
 // page at a time, and the leases in no order. An error that it returns ends the export.
-type Export interface {
+type Receiver interface {
 	// Begin comes first. It comes again when removal of old versions overtook the export; then all
 	// that came before is void.
 	Begin(rev mvcc.Revision) error
@@ -28,22 +28,11 @@ type Export interface {
 	Lease(id, ttl, remaining int64) error
 }
 
-// PinningOracle is an Oracle that can hold back MVCC garbage collection (C4).
-type PinningOracle interface {
-	Oracle
-	// Pin keeps every read point taken after the call readable until release.
-	Pin() (release func())
-}
-
-// PatientExport is an Export with its own time limit for each page, in place of Options.RequestTimeout.
-type PatientExport interface {
-	Export
+// Export is the Receiver of Router.Export, which reads while the store changes.
+type Export interface {
+	Receiver
+	// PageTimeout bounds the reading of each page, in place of Options.RequestTimeout.
 	PageTimeout() time.Duration
-}
-
-// ExactExport is an Export that tells an unknown TTL from a short one.
-type ExactExport interface {
-	Export
 	// EndedLease takes the place of Lease for one that ended before its record could be read.
 	EndedLease(id, remaining int64) error
 }
@@ -56,21 +45,14 @@ const endedLeaseTTL = 2
 type exporter struct {
 	*Router
 	timeout time.Duration
-	pinned  bool
 }
 
 // Export reads the whole store at one revision, that of a read point taken at the beginning, in pages.
 // It has no deadline but for each page: it takes as long as there is data, and as its receiver takes.
 func (r *Router) Export(ctx context.Context, to Export) error {
-	e := exporter{Router: r, timeout: r.opts.RequestTimeout}
-	if p, ok := to.(PatientExport); ok {
-		e.timeout = p.PageTimeout()
-	}
-	if o, ok := r.oracle.(PinningOracle); ok {
-		e.pinned = true
-		release := o.Pin()
-		defer release()
-	}
+	e := exporter{Router: r, timeout: to.PageTimeout()}
+	release := r.oracle.Pin()
+	defer release()
 	for range racesMax {
 		if err := e.export(ctx, to); !errors.Is(err, errRaced) {
 			return settle(ctx, err)
@@ -88,8 +70,8 @@ type exportedLease struct {
 func (r exporter) export(ctx context.Context, to Export) error {
 	// Records of leases have no versions, so they are read as they are now. One that ended between the
 	// read point and its reading is still on keys at that point, hence the reading before. What was
-	// granted after that, and ended before the second one, costs a new beginning, unless the export is
-	// pinned: that may have run for hours.
+	// granted after that, and ended before the second one, is given as ended: a new beginning could
+	// cost hours.
 	p, err := r.exportPoint(ctx)
 	if err != nil {
 		return err
@@ -113,8 +95,8 @@ func (r exporter) export(ctx context.Context, to Export) error {
 			return nil
 		}
 		l.given = true
-		if exact, ok := to.(ExactExport); ok && l.ended {
-			return exact.EndedLease(id, l.ttl)
+		if l.ended {
+			return to.EndedLease(id, l.ttl)
 		}
 		return to.Lease(id, l.ttl, l.remaining)
 	}
@@ -123,7 +105,7 @@ func (r exporter) export(ctx context.Context, to Export) error {
 			return err
 		}
 	}
-	for s := r.scan(p.view(p.rev), selection{}, mvcc.Span{}); !s.done; {
+	for s := r.reader.scan(p.view(p.rev), selection{}, mvcc.Span{}); !s.done; {
 		page, err := r.exportPage(ctx, s)
 		if err != nil {
 			return err
@@ -134,9 +116,6 @@ func (r exporter) export(ctx context.Context, to Export) error {
 			}
 			l := before[kv.Lease]
 			if l == nil {
-				if !r.pinned {
-					return errRaced
-				}
 				l = &exportedLease{ttl: endedLeaseTTL, ended: true}
 				before[kv.Lease] = l
 			}
@@ -175,7 +154,7 @@ func (r exporter) exportPage(ctx context.Context, s *scan) ([]*mvccpb.KeyValue, 
 // exportLeases reads the leases that there are at a point or later.
 func (r exporter) exportLeases(ctx context.Context, p point) (map[int64]*exportedLease, error) {
 	leases := map[int64]*exportedLease{}
-	for s := r.scan(p.view(p.rev), selection{leases: true}, mvcc.Span{}); !s.done; {
+	for s := r.reader.scan(p.view(p.rev), selection{leases: true}, mvcc.Span{}); !s.done; {
 		page, err := r.exportPage(ctx, s)
 		if err != nil {
 			return nil, err

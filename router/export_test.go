@@ -2,7 +2,9 @@ package router_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -19,6 +21,7 @@ type received struct {
 	rev    mvcc.Revision
 	kvs    []*mvccpb.KeyValue
 	leases map[int64]int64 // to what is left
+	ended  []int64         // what is left of each lease that had no record
 }
 
 func (r *received) Begin(rev mvcc.Revision) error {
@@ -28,6 +31,13 @@ func (r *received) Begin(rev mvcc.Revision) error {
 
 func (r *received) Keys(page []*mvccpb.KeyValue) error {
 	r.kvs = append(r.kvs, page...)
+	return nil
+}
+
+func (r *received) PageTimeout() time.Duration { return time.Minute }
+
+func (r *received) EndedLease(_, remaining int64) error {
+	r.ended = append(r.ended, remaining)
 	return nil
 }
 
@@ -47,14 +57,12 @@ func TestExportLeases(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
 		readings [][]int64 // leases that there are, the last one for all later readings
-		begun    int
 		want     []int64
 	}{
-		{"no change", [][]int64{{1, 2}}, 1, []int64{1, 2}},
-		{"granted after the point", [][]int64{{1}, {1, 2}}, 1, []int64{1, 2}},
-		{"ended after the point with a key", [][]int64{{1, 2}, {2}}, 1, []int64{1, 2}},
-		{"ended after the point without a key", [][]int64{{1, 2}, {1}}, 1, []int64{1}},
-		{"never seen", [][]int64{{}, {}, {1}}, 2, []int64{1}},
+		{"no change", [][]int64{{1, 2}}, []int64{1, 2}},
+		{"granted after the point", [][]int64{{1}, {1, 2}}, []int64{1, 2}},
+		{"ended after the point with a key", [][]int64{{1, 2}, {2}}, []int64{1, 2}},
+		{"ended after the point without a key", [][]int64{{1, 2}, {1}}, []int64{1}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s := routertest.New("m")
@@ -78,7 +86,7 @@ func TestExportLeases(t *testing.T) {
 			if err := r.Export(t.Context(), got); err != nil {
 				t.Fatal(err)
 			}
-			if got.begun != tc.begun || got.rev != 3 || len(got.kvs) != 2 || len(got.leases) != len(tc.want) {
+			if got.begun != 1 || len(got.ended) > 0 || got.rev != 3 || len(got.kvs) != 2 || len(got.leases) != len(tc.want) {
 				t.Errorf("%+v", got)
 			}
 			for _, id := range tc.want {
@@ -90,15 +98,16 @@ func TestExportLeases(t *testing.T) {
 	}
 }
 
-// TestExportOfNobodysLease ends: the leases are never what the keys say.
-func TestExportOfNobodysLease(t *testing.T) {
+// An export gives up if garbage collection overtakes it every time, as it can once a pin has expired.
+func TestExportThatIsAlwaysOvertaken(t *testing.T) {
 	s := routertest.New()
-	r := router.New(s, s, router.Options{})
-	if _, err := r.Put(t.Context(), &pb.PutRequest{Key: []byte("a")}); err != nil {
-		t.Fatal(err)
+	s.Fail = func(op string) error {
+		if op == "read" {
+			return regionpb.ErrorOf(regionpb.Compacted)
+		}
+		return nil
 	}
-	s.Attach("a", 1)
-	if err := r.Export(t.Context(), &received{}); !errors.Is(err, router.ErrOvertaken) {
+	if err := router.New(s, s, router.Options{}).Export(t.Context(), &received{}); !errors.Is(err, router.ErrOvertaken) {
 		t.Error(err)
 	}
 }
@@ -115,30 +124,18 @@ func TestExportEndsWithItsReceiver(t *testing.T) {
 	}
 }
 
-type pinningOracle struct{ router.Oracle }
-
-func (pinningOracle) Pin() func() { return func() {} }
-
-// leaseTTLs accepts any TTL.
-type leaseTTLs struct{ received }
-
-func (r *leaseTTLs) Lease(id, ttl, _ int64) error {
-	r.leases[id] += ttl
-	return nil
-}
-
-// A short-lived lease must not restart a pinned export.
-func TestPinnedExportOfEndedLease(t *testing.T) {
+// A short-lived lease must not restart an export.
+func TestExportOfEndedLease(t *testing.T) {
 	s := routertest.New()
-	r := router.New(pinningOracle{s}, s, router.Options{})
+	r := router.New(s, s, router.Options{})
 	for _, key := range []string{"a", "b"} {
 		if _, err := r.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
 			t.Fatal(err)
 		}
 		s.Attach(key, 1)
 	}
-	got := &leaseTTLs{}
-	if err := r.Export(t.Context(), got); err != nil || got.begun != 1 || len(got.kvs) != 2 || got.leases[1] != 2 {
+	got := &received{}
+	if err := r.Export(t.Context(), got); err != nil || got.begun != 1 || len(got.kvs) != 2 || len(got.leases) > 0 || !slices.Equal(got.ended, []int64{2}) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }

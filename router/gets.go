@@ -128,9 +128,9 @@ func (l *getLane) record(shared bool) {
 
 // getReader reads single keys for a Router.
 type getReader struct {
-	stores Stores
-	opts   *Options
-	lanes  [getLanes]getLane
+	replicas Replicas
+	opts     *Options
+	lanes    [getLanes]getLane
 }
 
 // read is Stores.Read for a get. A get that its batch has not served reads alone, and so has only errors of its own.
@@ -147,7 +147,7 @@ func (r *getReader) read(ctx context.Context, d *pdpb.Descriptor, req *regionpb.
 			return &g.resp, nil
 		}
 	}
-	return r.stores.Read(ctx, *d, req)
+	return r.replicas.Read(ctx, *d, req)
 }
 
 func (r *getReader) await(ctx context.Context, b *getBatch) error {
@@ -184,7 +184,7 @@ func (r *getReader) readBatch(ctx context.Context, d *pdpb.Descriptor, b *getBat
 	for i, g := range gets {
 		keys[i], traces[i] = g.req.Span.Start, g.trace
 	}
-	resp, err := r.stores.Read(stage.Share(ctx, traces), *d, &regionpb.ReadRequest{
+	resp, err := r.replicas.Read(stage.Share(ctx, traces), *d, &regionpb.ReadRequest{
 		Region: d.ID, Epoch: d.Epoch, Cut: b.view.cut, Rev: b.view.rev, Keys: keys, Gets: true, MaxBytes: sharedBytes,
 		Span: mvcc.Span{Start: keys[0], End: gets[len(gets)-1].req.Span.End},
 	})

@@ -153,7 +153,7 @@ func (r *Router) hashOnce(ctx context.Context, p *hashProgress, req HashRequest)
 	if len(regions) == 0 {
 		return ErrNoRegion
 	}
-	streams, err := r.stores.Hash(ctx, regions, req)
+	streams, err := r.reader.replicas.Hash(ctx, regions, req)
 	defer func() {
 		for _, s := range streams {
 			err = errors.Join(err, s.Close())

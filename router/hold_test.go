@@ -6,7 +6,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
 	"braid/router/routertest"
@@ -40,6 +42,14 @@ func (s refusingStore) Lock(ctx context.Context, d pdpb.Descriptor, req *regionp
 		return regionpb.LockGrant{}, regionpb.ErrorOf(s.code)
 	}
 	return s.Stores.Lock(ctx, d, req)
+}
+
+func (s refusingStore) PrepareDirect(ctx context.Context, store raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error)) {
+	if s.refuses() {
+		reply(0, regionpb.ErrorOf(s.code))
+		return
+	}
+	s.Stores.PrepareDirect(ctx, store, req, reply)
 }
 
 func TestOnlyWritesThatAFenceRestartedHoldIt(t *testing.T) {

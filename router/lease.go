@@ -3,9 +3,7 @@ package router
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -170,7 +168,7 @@ func (r *Router) Leases(ctx context.Context) ([]regionpb.Lease, mvcc.Revision, e
 		list, err = r.leaseReads.lists.Do(ctx, struct{}{}, []point{p}, func(ctx context.Context, points []point) ([]regionpb.Lease, error) {
 			// Records have no history, so the newest point serves them all.
 			newest := slices.MaxFunc(points, func(a, b point) int { return cmp.Compare(a.cut, b.cut) })
-			return r.leasesIn(ctx, newest, mvcc.Span{})
+			return r.reader.leasesIn(ctx, newest, mvcc.Span{})
 		})
 		rev = p.rev
 		return err
@@ -185,7 +183,7 @@ func (r *Router) LeaseLook(ctx context.Context, id int64, keys bool) (rec *regio
 	defer cancel()
 	err = r.at(rctx, false, nil, func(ctx context.Context, p point) error {
 		rec, attached, rev = nil, nil, p.rev
-		list, err := r.leasesIn(ctx, p, mvcc.Key(regionpb.LeasePlace(id)))
+		list, err := r.reader.leasesIn(ctx, p, mvcc.Key(regionpb.LeasePlace(id)))
 		if err != nil || len(list) == 0 {
 			return err
 		}
@@ -197,145 +195,11 @@ func (r *Router) LeaseLook(ctx context.Context, id int64, keys bool) (rec *regio
 		if !ok {
 			return ErrNoRegion
 		}
-		return selection{lease: id}.scanSpans(ctx, r, p.view(p.rev), txn.LeaseSpans(home.Span, rec), func(kv *mvccpb.KeyValue) {
+		return r.reader.scanSpans(ctx, p.view(p.rev), selection{lease: id}, txn.LeaseSpans(home.Span, rec), func(kv *mvccpb.KeyValue) {
 			attached = append(attached, kv.Key)
 		})
 	})
 	return rec, attached, rev, settle(ctx, err)
-}
-
-// leasesIn reads the records of leases that lie in a span.
-func (r *Router) leasesIn(ctx context.Context, p point, span mvcc.Span) ([]regionpb.Lease, error) {
-	var list []regionpb.Lease
-	s := r.scan(p.view(p.rev), selection{leases: true}, span)
-	for !s.done {
-		kvs, err := s.next(ctx, 0)
-		if err != nil {
-			return nil, err
-		}
-		for _, kv := range kvs {
-			l, err := leaseOf(kv)
-			if err != nil {
-				return nil, err
-			}
-			list = append(list, l)
-		}
-	}
-	return list, nil
-}
-
-// leaseOf reads a lease from a reply.
-func leaseOf(kv *mvccpb.KeyValue) (regionpb.Lease, error) {
-	rec, err := regionpb.DecodeLeaseRecord(kv.Value)
-	if err != nil || len(kv.Key) != 8 {
-		return regionpb.Lease{}, errors.Join(errInvalid, err)
-	}
-	return regionpb.Lease{ID: int64(binary.BigEndian.Uint64(kv.Key)), Record: rec}, nil
-}
-
-// records reads the records of leases; those that there are not are missing from the result.
-func (r *Router) records(ctx context.Context, p point, ids []int64) (map[int64]*regionpb.LeaseRecord, error) {
-	out := make(map[int64]*regionpb.LeaseRecord, len(ids))
-	for len(ids) > 0 {
-		var here, others []int64
-		resp, err := r.ask(ctx, regionpb.LeasePlace(ids[0]), func(d *pdpb.Descriptor) *regionpb.ReadRequest {
-			here, others = nil, nil
-			for _, id := range ids {
-				if d.Span.Contains(regionpb.LeasePlace(id)) {
-					here = append(here, id)
-				} else {
-					others = append(others, id)
-				}
-			}
-			return &regionpb.ReadRequest{Cut: p.cut, Rev: p.rev, Span: d.Span, Leases: true, Of: here}
-		})
-		if err != nil {
-			return nil, err
-		}
-		if resp.Count < 1 || resp.Count > int64(len(here)) {
-			return nil, fmt.Errorf("%w: %d of %d leases", errInvalid, resp.Count, len(here))
-		}
-		for _, kv := range resp.KVs {
-			l, err := leaseOf(kv)
-			if err != nil {
-				return nil, err
-			}
-			out[l.ID] = l.Record
-		}
-		ids = append(here[resp.Count:], others...)
-	}
-	return out, nil
-}
-
-// attached calls fn with the keys of a span that are attached to leases now, which is at the point or
-// later, until it returns an error.
-func (r *Router) attached(ctx context.Context, p point, span mvcc.Span, ids []int64, fn func(lease int64, key []byte) error) error {
-	for len(ids) > 0 && !span.Empty() {
-		var clip mvcc.Span // what one region has of the span
-		resp, err := r.ask(ctx, span.Start, func(d *pdpb.Descriptor) *regionpb.ReadRequest {
-			clip = span.Intersect(d.Span)
-			return &regionpb.ReadRequest{Cut: p.cut, Span: clip, Of: ids, MaxBytes: r.opts.PageBytes}
-		})
-		if err != nil {
-			return err
-		}
-		n := int(resp.Count)
-		if n < 0 || n > len(ids) {
-			return fmt.Errorf("%w: keys of %d of %d leases", errInvalid, n, len(ids))
-		}
-		for _, kv := range resp.KVs {
-			if kv.Lease == 0 {
-				return fmt.Errorf("%w: a key of no lease", errInvalid)
-			}
-			if err := fn(kv.Lease, kv.Key); err != nil {
-				return err
-			}
-		}
-		if n == 0 { // it has more keys than one reply holds
-			for s := r.scan(p.view(0), selection{lease: ids[0]}, clip); !s.done; {
-				kvs, err := s.next(ctx, 0)
-				if err != nil {
-					return err
-				}
-				for _, kv := range kvs {
-					if err := fn(ids[0], kv.Key); err != nil {
-						return err
-					}
-				}
-			}
-			n = 1
-		}
-		if err := r.attached(ctx, p, clip, ids[n:], fn); err != nil {
-			return err
-		}
-		if clip.End == nil {
-			return nil
-		}
-		span.Start = clip.End
-	}
-	return nil
-}
-
-// ask reads once from the region that owns a key, of which req is told, and again while nothing was read.
-func (r *Router) ask(ctx context.Context, key []byte, req func(d *pdpb.Descriptor) *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
-	for b := r.backoff(); ; {
-		err := error(ErrNoRegion)
-		if d, ok := find(r.oracle.Regions(), key); ok {
-			q := req(d)
-			q.Region, q.Epoch = d.ID, d.Epoch
-			var resp *regionpb.ReadResponse
-			if resp, err = r.stores.Read(ctx, *d, q); err == nil {
-				return resp, nil
-			}
-			err = raced(err)
-		}
-		if !readAgain(err) {
-			return nil, err
-		}
-		if werr := b.wait(ctx); werr != nil {
-			return nil, werr
-		}
-	}
 }
 
 // leaseWrite is where a write with a command on a lease goes.

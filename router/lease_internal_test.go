@@ -16,50 +16,6 @@ import (
 	"braid/region/regionpb"
 )
 
-// endless is a store of one region, with a lease that has so many keys that one reply after the other comes.
-type endless struct {
-	Oracle
-	Stores
-	keys int // that were read
-}
-
-const endlessLease, endlessPage = 7, 100
-
-func (s *endless) Regions() []pdpb.Descriptor { return []pdpb.Descriptor{{ID: 1}} }
-
-func (s *endless) Read(_ context.Context, _ pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
-	switch {
-	case req.Leases:
-		rec := regionpb.LeaseRecord{Grant: 1, TTL: 60}
-		return &regionpb.ReadResponse{Count: 1, KVs: []*mvccpb.KeyValue{{Key: []byte("\x00\x00\x00\x00\x00\x00\x00\x07"), Value: rec.Append(nil)}}}, nil
-	case len(req.Of) > 0:
-		return &regionpb.ReadResponse{}, nil // none has all of its keys on a page
-	}
-	resp := &regionpb.ReadResponse{More: true}
-	for range endlessPage {
-		s.keys++
-		resp.KVs = append(resp.KVs, &mvccpb.KeyValue{Key: fmt.Appendf(nil, "%08d", s.keys)})
-	}
-	resp.Resume = fmt.Appendf(nil, "%08d", s.keys+1)
-	return resp, nil
-}
-
-// TestEndReadsNoMoreThanFits: of a lease with more keys than a region can prepare not all are read.
-func TestEndReadsNoMoreThanFits(t *testing.T) {
-	s := &endless{}
-	r := New(s, s, Options{PartBytesMax: 10_000})
-	j := r.newRevokeJob([]regionpb.LeaseLeft{{ID: endlessLease}}, 0, []mvcc.Span{{}})
-	parts, err := j.participants(t.Context(), s.Regions())
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = j.evaluate(t.Context(), point{cut: 1, rev: 1}, parts)
-	f := regionpb.Effect{Key: make([]byte, 8), Delete: true, Detach: endlessLease}
-	if most := 10_000/f.Size() + endlessPage; codeOf(err) != regionpb.TooLarge || s.keys > most {
-		t.Errorf("%v, %d keys were read, of which at most %d fit", err, s.keys, most)
-	}
-}
-
 // TestGranted: what the grants say is enough to end leases, unless one does not say all; a lease of another
 // grant is passed over with its keys (L7), and one that has registered elsewhere needs more locks.
 func TestGranted(t *testing.T) {

@@ -52,7 +52,7 @@ func (e *evaluation) checkLease(ctx context.Context, key []byte, lease int64) er
 		// Records have no history, and the lock may be lost. So a lease counts as missing at the point only if a
 		// registration missed it before, and this read misses it after. A new grant of its id that begins and ends
 		// between the two goes unnoticed.
-		list, err := e.r.leasesIn(ctx, e.p, mvcc.Key(regionpb.LeasePlace(lease)))
+		list, err := e.r.reader.leasesIn(ctx, e.p, mvcc.Key(regionpb.LeasePlace(lease)))
 		if err == nil && len(list) == 0 {
 			err = regionpb.ErrorOf(regionpb.LeaseNotFound)
 		}
@@ -62,19 +62,6 @@ func (e *evaluation) checkLease(ctx context.Context, key []byte, lease int64) er
 	}
 	e.missing = append(e.missing, next)
 	return nil
-}
-
-// attachable asks a region whether its keys may be attached to a lease.
-func (r *Router) attachable(ctx context.Context, p point, span mvcc.Span, lease int64) (found bool, err error) {
-	s := r.scan(p.view(p.rev), selection{leases: true, lease: lease}, span)
-	for !s.done {
-		kvs, err := s.next(ctx, 0)
-		if err != nil {
-			return false, err
-		}
-		found = found || len(kvs) > 0
-	}
-	return found, nil
 }
 
 // revokeJob does the reads and permission checks of a txn.Revocation. Leases that expire together
@@ -87,7 +74,7 @@ type revokeJob struct {
 }
 
 func (r *Router) newRevokeJob(leases []regionpb.LeaseLeft, term uint64, spans []mvcc.Span) *revokeJob {
-	core := txn.Revocation{Leases: leases, Term: term, ListFull: r.listFull, PartBytesMax: r.opts.PartBytesMax, Mutants: r.opts.Mutants.Revocation}
+	core := txn.Revocation{Leases: leases, Term: term, ListFull: r.opts.listFull, Mutants: r.opts.Mutants.Revocation}
 	return &revokeJob{r: r, core: core, spans: spans}
 }
 
@@ -96,7 +83,7 @@ func (j *revokeJob) records(ctx context.Context, p point) (txn.LeaseRecords, err
 	for i, l := range j.core.Leases {
 		ids[i] = l.ID
 	}
-	return j.r.records(ctx, p, ids)
+	return j.r.reader.records(ctx, p, ids)
 }
 
 func (j *revokeJob) participants(ctx context.Context, regions []pdpb.Descriptor) ([]participant, error) {
@@ -159,7 +146,7 @@ const permitBytes = 256 << 10
 func (j *revokeJob) deleteKeys(ctx context.Context, p point, part int, span mvcc.Span) error {
 	var unchecked [][]byte
 	uncheckedBytes := 0
-	err := j.r.attached(ctx, p, span, j.core.Live(part), func(lease int64, key []byte) error {
+	err := j.r.reader.attached(ctx, p, span, j.core.Live(part), func(lease int64, key []byte) error {
 		startsBulk, err := j.core.Delete(part, lease, key)
 		if err != nil {
 			return err

@@ -215,7 +215,7 @@ func mergeBatch(batch []leaseAtCut) (ids []int64, cut pdpb.Cut) {
 
 func (s *leaseSearch) readRecords(ctx context.Context, batch []leaseAtCut) (txn.LeaseRecords, error) {
 	ids, cut := mergeBatch(batch)
-	return s.r.records(ctx, point{cut: cut}, ids)
+	return s.r.reader.records(ctx, point{cut: cut}, ids)
 }
 
 // readKeys reads the keys of the small leases in a batch.
@@ -279,7 +279,7 @@ func (s *leaseSearch) skipScan(ctx context.Context, span mvcc.Span, l leaseAtCut
 
 // readFirstRegion reads the part of a span that lies in its first region, and returns that part too.
 func (s *leaseSearch) readFirstRegion(ctx context.Context, span mvcc.Span, req regionpb.ReadRequest) (resp *regionpb.ReadResponse, read mvcc.Span, err error) {
-	resp, err = s.r.ask(ctx, span.Start, func(d *pdpb.Descriptor) *regionpb.ReadRequest {
+	resp, err = s.r.reader.ask(ctx, span.Start, func(d *pdpb.Descriptor) *regionpb.ReadRequest {
 		read = span.Intersect(d.Span)
 		try := req
 		try.Span = read

@@ -71,7 +71,7 @@ func (j *leaseRepair) check(ctx context.Context, read func(context.Context, poin
 		if broken, err = read(ctx, p); err != nil {
 			return err
 		}
-		records, err := j.r.records(ctx, p, slices.Sorted(maps.Keys(broken)))
+		records, err := j.r.reader.records(ctx, p, slices.Sorted(maps.Keys(broken)))
 		maps.DeleteFunc(broken, func(id int64, span mvcc.Span) bool {
 			home, _ := j.r.LeaseHome(id)
 			return records[id] != nil && slices.ContainsFunc(txn.LeaseSpans(home.Span, records[id]), func(s mvcc.Span) bool { return s.Covers(span) })
@@ -94,7 +94,7 @@ func (j *leaseRepair) checkRegistrations(ctx context.Context, start []byte) erro
 		last := after
 		err := j.check(ctx, func(ctx context.Context, p point) (leaseUses, error) {
 			var span mvcc.Span
-			resp, err := j.r.ask(ctx, start, func(d *pdpb.Descriptor) *regionpb.ReadRequest {
+			resp, err := j.r.reader.ask(ctx, start, func(d *pdpb.Descriptor) *regionpb.ReadRequest {
 				span = d.Span
 				return &regionpb.ReadRequest{Cut: p.cut, Rev: p.rev, Span: span, Leases: true, KeysOnly: true, Lease: after}
 			})
@@ -118,7 +118,7 @@ func (j *leaseRepair) checkKeys(ctx context.Context, span mvcc.Span) error {
 	for done := false; !done; {
 		var s *scan
 		err := j.check(ctx, func(ctx context.Context, p point) (leaseUses, error) {
-			s = j.r.scan(p.view(p.rev), selection{noValues: true}, span)
+			s = j.r.reader.scan(p.view(p.rev), selection{noValues: true}, span)
 			kvs, err := s.next(ctx, repairPageKeys)
 			uses := leaseUses{}
 			for _, kv := range kvs {

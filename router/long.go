@@ -13,12 +13,6 @@ import (
 	"braid/region/regionpb"
 )
 
-// LockRenewer is implemented by Stores that can extend locks (T10).
-type LockRenewer interface {
-	// Renew restarts the lifetime of a granted lock. It does not block, and may be lost.
-	Renew(region pdpb.Descriptor, lock *regionpb.ReleaseRequest)
-}
-
 const (
 	// renewals is how often locks are renewed per request timeout, which is about their lifetime.
 	renewals = 8
@@ -55,9 +49,6 @@ func markLong(ctx context.Context) {
 
 // add takes a granted lock.
 func (k *lockKeeper) add(l heldLock) {
-	if !k.r.bulkEnabled() {
-		return
-	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.held = append(k.held, l); k.timer == nil {
@@ -68,11 +59,7 @@ func (k *lockKeeper) add(l heldLock) {
 	}
 }
 
-func (k *lockKeeper) renew(l heldLock) {
-	if s, ok := k.r.stores.(LockRenewer); ok {
-		s.Renew(*l.region, &l.lock)
-	}
-}
+func (k *lockKeeper) renew(l heldLock) { k.r.leaders.Renew(*l.region, &l.lock) }
 
 func (k *lockKeeper) renewAll() {
 	k.mu.Lock()
@@ -188,7 +175,7 @@ func (a *attempt) awaitSweeps(ctx context.Context) {
 	_ = Work(ctx, func() error {
 		p, err := a.r.readPoint(ctx)
 		if err == nil {
-			_, _, err = a.r.visit(ctx, spans, p.view(0))
+			_, _, err = a.r.reader.visit(ctx, spans, p.view(0))
 		}
 		return err
 	})

@@ -73,10 +73,15 @@ func (s *countingStores) Read(ctx context.Context, _ pdpb.Descriptor, req *regio
 	return &regionpb.ReadResponse{Count: 1e9, Scanned: req.WantScan}, Work(ctx, func() error { time.Sleep(time.Minute); return ctx.Err() })
 }
 
+// ReadRemote leaves all regions to Read.
+func (s *countingStores) ReadRemote(_ context.Context, regions []pdpb.Descriptor, _ func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
+	return make([]*regionpb.ReadResponse, len(regions))
+}
+
 func TestLongAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &countingStores{renewed: map[pdpb.RegionID]time.Time{}, refusals: []regionpb.Code{regionpb.EpochMismatch, regionpb.NotLeader}}
-		r := New(&splitOracle{}, s, Options{BulkKeys: 1, Level: func() pdpb.Level { return pdpb.LevelMembership }})
+		r := New(&splitOracle{}, s, Options{BulkKeys: 1})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		resp, err := r.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")})
@@ -116,7 +121,7 @@ func TestLongAttemptTimesOutWhileLocking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, failure := range []error{errors.New("the connection broke"), ErrNotSent, regionpb.ErrorOf(regionpb.EpochMismatch)} {
 			s := failingLocks{&countingStores{renewed: map[pdpb.RegionID]time.Time{}}, failure}
-			r := New(&splitOracle{}, s, Options{BulkKeys: 1, Level: func() pdpb.Level { return pdpb.LevelMembership }})
+			r := New(&splitOracle{}, s, Options{BulkKeys: 1})
 			if _, err := r.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}); err != ErrTimeout {
 				t.Errorf("after %q, got %v", failure, err)
 			}

@@ -12,12 +12,12 @@ import (
 )
 
 // readCharged reads a page and charges it to an account, which may be nil.
-func (r *Router) readCharged(ctx context.Context, a *budget.Account, d *pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
-	return a.Read(ctx, req, func(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) { return r.stores.Read(ctx, *d, req) })
+func (r *reader) readCharged(ctx context.Context, a *budget.Account, d *pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	return a.Read(ctx, req, func(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) { return r.replicas.Read(ctx, *d, req) })
 }
 
 // chargedScan returns a scan that charges its pages to the request's account.
-func (r *Router) chargedScan(a *budget.Account, v view, sel selection, span mvcc.Span) scan {
+func (r *reader) chargedScan(a *budget.Account, v view, sel selection, span mvcc.Span) scan {
 	s := *r.scan(v, sel, span)
 	s.account = a
 	return s

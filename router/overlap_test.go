@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
-	"braid/pd/pdpb"
 	"braid/router"
 	"braid/router/routertest"
 )
@@ -45,7 +44,7 @@ func TestOverlappingOperations(t *testing.T) {
 		g := &generator{Rand: rand.New(rand.NewPCG(seed, 4)), rev: 2}
 		model, s := routertest.New(), routertest.New(splits(7)...)
 		opts := fastOptions()
-		opts.BulkKeys, opts.Level = 1+g.IntN(40), func() pdpb.Level { return pdpb.LevelMax }
+		opts.BulkKeys = 1 + g.IntN(40)
 		r := router.New(s, &remoteStores{Store: s}, opts)
 		load := &pb.TxnRequest{}
 		for _, k := range g.Perm(60)[:45] {

@@ -7,7 +7,6 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/region/regionpb"
 	"braid/router/stage"
 )
 
@@ -143,7 +142,7 @@ func (r *Router) atLocal(ctx context.Context, spans []mvcc.Span, fn func(ctx con
 		if direct {
 			err = fn(wctx, p) // as cheap as a visit, and it can be repeated
 		} else {
-			_, _, err = r.visit(wctx, spans, p.view(p.rev))
+			_, _, err = r.reader.visit(wctx, spans, p.view(p.rev))
 		}
 		late := err != nil && wctx.Err() != nil && ctx.Err() == nil
 		cancel()
@@ -156,7 +155,7 @@ func (r *Router) atLocal(ctx context.Context, spans []mvcc.Span, fn func(ctx con
 	}
 	for b := r.backoff(); ; {
 		p := point{rev: m.Rev, floor: m.Floor}
-		rev, any, err := r.visit(ctx, spans, view{})
+		rev, any, err := r.reader.visit(ctx, spans, view{})
 		if err != nil {
 			return err
 		}
@@ -177,84 +176,4 @@ func singleKey(spans []mvcc.Span) (single bool) {
 		_, single = spans[0].Single()
 	}
 	return single
-}
-
-// visit asks every region of some spans for next to nothing in a view, which waits until its
-// replica can serve the view, and returns the lowest revision that an answer carried.
-func (r *Router) visit(ctx context.Context, spans []mvcc.Span, v view) (rev mvcc.Revision, any bool, err error) {
-	visited := r.visitRemote(ctx, spans, v)
-	for _, span := range spans {
-		for !span.Empty() {
-			var at mvcc.Revision
-			var next []byte
-			if d, ok := find(r.oracle.Regions(), span.Start); ok && visited[epochOf(d)] != nil {
-				at, next = visited[epochOf(d)].Rev, d.Span.End
-			} else if at, next, err = r.touch(ctx, span.Start, v); err != nil {
-				return 0, false, err
-			}
-			if !any || at < rev {
-				rev, any = at, true
-			}
-			if next == nil {
-				break
-			}
-			span.Start = next
-		}
-	}
-	return rev, any, nil
-}
-
-type regionEpoch struct {
-	id    pdpb.RegionID
-	epoch uint64
-}
-
-func epochOf(d *pdpb.Descriptor) regionEpoch { return regionEpoch{d.ID, d.Epoch} }
-
-// visitRemote touches the remote regions of some spans, each once.
-func (r *Router) visitRemote(ctx context.Context, spans []mvcc.Span, v view) map[regionEpoch]*regionpb.ReadResponse {
-	batch, ok := r.stores.(BatchStores)
-	if !ok {
-		return nil
-	}
-	visited := map[regionEpoch]*regionpb.ReadResponse{}
-	var regions []pdpb.Descriptor
-	for _, span := range spans {
-		for _, d := range overlapping(r.oracle.Regions(), span) {
-			if _, seen := visited[epochOf(&d)]; !seen {
-				visited[epochOf(&d)], regions = nil, append(regions, d)
-			}
-		}
-	}
-	request := func(d *pdpb.Descriptor) *regionpb.ReadRequest { return touchRequest(d, d.Span.Start, v) }
-	for i, resp := range batch.ReadRemote(ctx, regions, request) {
-		visited[epochOf(&regions[i])] = resp
-	}
-	return visited
-}
-
-func touchRequest(d *pdpb.Descriptor, key []byte, v view) *regionpb.ReadRequest {
-	return &regionpb.ReadRequest{Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Span: mvcc.Key(key), KeysOnly: true}
-}
-
-// touch reads one key without its value, the cheapest read there is. It returns the revision that
-// was read and where the next region starts, nil at the end of the key space.
-func (r *Router) touch(ctx context.Context, key []byte, v view) (mvcc.Revision, []byte, error) {
-	for b := r.backoff(); ; {
-		err := error(ErrNoRegion)
-		if d, ok := find(r.oracle.Regions(), key); ok {
-			var resp *regionpb.ReadResponse
-			resp, err = r.stores.Read(ctx, *d, touchRequest(d, key, v))
-			if err == nil {
-				return resp.Rev, d.Span.End, nil
-			}
-			err = raced(err)
-		}
-		if !readAgain(err) {
-			return 0, nil, err
-		}
-		if werr := b.wait(ctx); werr != nil {
-			return 0, nil, werr
-		}
-	}
 }

@@ -12,18 +12,10 @@ import (
 	"braid/region/regionpb"
 )
 
-// BatchStores is a Stores that can read many remote regions with one call per store.
-type BatchStores interface {
-	Stores
-	// ReadRemote returns a response for each region. It is nil if the region is local, or was not
-	// read for any reason; Read then gives the response or the error.
-	ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse
-}
-
-// readRemote is BatchStores.ReadRemote for any Stores.
-func (r *Router) readRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
-	if batch, ok := r.stores.(BatchStores); ok && len(regions) > 1 {
-		return batch.ReadRemote(ctx, regions, request)
+// readRemote is Replicas.ReadRemote, except that it leaves a single region to Read.
+func (r *reader) readRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
+	if len(regions) > 1 {
+		return r.replicas.ReadRemote(ctx, regions, request)
 	}
 	return make([]*regionpb.ReadResponse, len(regions))
 }
@@ -49,7 +41,7 @@ func (s *scan) prefetched(ctx context.Context, clip mvcc.Span, limit int64) *reg
 	}
 	if len(p.regions) == 0 && p.streak > 1 && s.account.TryGrow(s.r.opts.PageBytes) {
 		defer s.account.Shrink(s.r.opts.PageBytes) // step charges each page that it takes
-		regions := overlapping(s.r.oracle.Regions(), mvcc.Span{Start: s.pos, End: s.span.End})
+		regions := overlapping(s.r.directory.Regions(), mvcc.Span{Start: s.pos, End: s.span.End})
 		regions = regions[:min(len(regions), 2*p.streak, prefetchMax)]
 		r, v, sel, span := s.r, s.v, s.sel, s.span // keeps s off the heap
 		pageBytes := max(r.opts.PageBytes/int64(max(len(regions), 1)), 1)
@@ -72,8 +64,8 @@ func (s *scan) prefetched(ctx context.Context, clip mvcc.Span, limit int64) *reg
 
 // scanSpans calls fn with what is selected in some ascending spans. It reads the first pages of remote regions in batches,
 // where a scan of each span would take one round trip after another.
-func (sel selection) scanSpans(ctx context.Context, r *Router, v view, spans []mvcc.Span, fn func(*mvccpb.KeyValue)) error {
-	regions := r.oracle.Regions()
+func (r *reader) scanSpans(ctx context.Context, v view, sel selection, spans []mvcc.Span, fn func(*mvccpb.KeyValue)) error {
+	regions := r.directory.Regions()
 	if len(regions) == 0 {
 		return ErrNoRegion
 	}

@@ -53,9 +53,6 @@ type proposer struct {
 // handle takes the error of a try. It executes the write in another way, prepares the next try, or gives up.
 func (p *proposer) handle(ctx context.Context, err error) (*pb.TxnResponse, error) {
 	r, w, code := p.r, p.write, codeOf(err)
-	if code == regionpb.Large {
-		r.bulkSeen.Store(true)
-	}
 	token, unregistered := notRegistered(err)
 	switch {
 	case code == regionpb.WritesNothing:
@@ -161,7 +158,7 @@ func (r *Router) proposeOnce(ctx context.Context, w *regionpb.WriteRequest) (*pb
 		return nil, err
 	}
 	w.Region, w.Epoch = d.ID, d.Epoch
-	resp, err := r.stores.Write(ctx, nil, *d, w)
+	resp, err := r.leaders.Write(ctx, nil, *d, w)
 	if err != nil {
 		return nil, unknown(err)
 	}

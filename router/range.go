@@ -25,7 +25,7 @@ func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResp
 			if err != nil {
 				return err
 			}
-			resp, err = budget.Build(ctx, budget.From(ctx), func() (*pb.RangeResponse, error) { return r.rangeAt(ctx, req, span, p, rev) })
+			resp, err = budget.Build(ctx, budget.From(ctx), func() (*pb.RangeResponse, error) { return r.reader.rangeAt(ctx, req, span, p, rev) })
 			return err
 		})
 		if err != nil {
@@ -46,7 +46,7 @@ func selectionOf(req *pb.RangeRequest) selection {
 }
 
 // rangeAt evaluates a range that has passed the checks of its revision.
-func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Span, p point, rev mvcc.Revision) (*pb.RangeResponse, error) {
+func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Span, p point, rev mvcc.Revision) (*pb.RangeResponse, error) {
 	resp := newRangeResponse(p.rev)
 	v := p.view(rev)
 	if req.CountOnly {
@@ -68,7 +68,7 @@ func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 	paged := early && !etcdrule.HasRevisionFilters(req) && !req.Serializable
 	counted, countRest := false, r.count
 	if paged {
-		countRest = regionCounter{r}.tail
+		countRest = r.countTail
 		resp.Count, counted = r.counts.get(span, rev)
 		if counted {
 			sel.wantCount = false

@@ -57,7 +57,7 @@ func (w *path) unregistered(ctx context.Context, r *Router, p point) (missingLea
 	}
 	found := make([]bool, len(needed))
 	err := inParallel(ctx, r.opts.CountWorkers, len(needed), func(ctx context.Context, i int) (err error) {
-		found[i], err = r.attachable(ctx, p, mvcc.Key(needed[i].key), needed[i].lease)
+		found[i], err = r.reader.attachable(ctx, p, mvcc.Key(needed[i].key), needed[i].lease)
 		return err
 	})
 	if err != nil {

@@ -25,6 +25,7 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router/budget"
 	"braid/router/txn"
@@ -77,11 +78,19 @@ type Oracle interface {
 	Regions() []pdpb.Descriptor
 	// RegionsVersion rises with every change of Regions.
 	RegionsVersion() uint64
+	// Pin holds back MVCC garbage collection: every read point taken after the call stays readable until release.
+	Pin() (release func())
 }
 
 // Stores reaches regions, on this node or on others. Errors are *regionpb.Error, wrap ErrNotSent,
 // or are those of ctx; anything else means that the request was sent and no answer came.
 type Stores interface {
+	Leaders
+	Replicas
+}
+
+// Leaders is the part of Stores that changes regions.
+type Leaders interface {
 	// Write hands a transaction to the region's leader. All its keys lie in the region. It waits until
 	// ctx ends, or expired is closed, which is as the end of ctx's time; nil never is. The request may
 	// be kept after that.
@@ -93,8 +102,22 @@ type Stores interface {
 	Prepare(ctx context.Context, region pdpb.Descriptor, req *regionpb.PrepareRequest) (mvcc.Revision, error)
 	// Release gives up a lock that is not used. Nobody waits, and it may be lost.
 	Release(region pdpb.Descriptor, req *regionpb.ReleaseRequest)
+	// Renew restarts the lifetime of a granted lock. It does not block, and may be lost.
+	Renew(region pdpb.Descriptor, lock *regionpb.ReleaseRequest)
+	// LeaderStore returns the store that presumably leads a region, or 0.
+	LeaderStore(region *pdpb.Descriptor) raftid.StoreID
+	// PrepareDirect asks a store's leaders to lock, evaluate and prepare in one call, and does not block. It calls reply
+	// once, with a result like that of Prepare, and possibly after ctx has ended. reply must not block.
+	PrepareDirect(ctx context.Context, store raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error))
+}
+
+// Replicas is the part of Stores that reads regions.
+type Replicas interface {
 	// Read reads on the nearest replica, local ones first.
 	Read(ctx context.Context, region pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error)
+	// ReadRemote reads many remote regions with one call per store, and returns a response for each. It is nil if the
+	// region is local, or was not read for any reason; Read then gives the response or the error.
+	ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse
 	// Hash opens streams that together give the hash records of all the regions, each record
 	// once, each stream in order of (revision, sub). How many streams is the callee's choice: one
 	// for everything that is local, say, and one for each remote store.
@@ -111,14 +134,8 @@ type Options struct {
 	ChunkBytes int
 	// PageBytes bounds one reply of a region. Default 2 MiB.
 	PageBytes int64
-	// PartBytesMax bounds what a transaction over several regions changes in one of them: a region
-	// refuses a larger part for good, so there is no use in reading all of it. Default 64 MiB.
-	// It applies only at level 1.
-	PartBytesMax int
 	// BulkKeys and BulkBytes bound the deletions that an attempt lists key by key (T8). Defaults 16,384 and 4 MiB.
 	BulkKeys, BulkBytes int
-	// Level returns the format level of the cluster; nil means level 1.
-	Level func() pdpb.Level
 	// CountWorkers bounds how many regions one request counts at a time. Default 8.
 	CountWorkers int
 	// LocalWait is how long a serializable read waits for the newest mark to come up to what this
@@ -173,9 +190,6 @@ func (o Options) withDefaults() Options {
 	if o.PageBytes <= 0 {
 		o.PageBytes = 2 << 20
 	}
-	if o.PartBytesMax <= 0 {
-		o.PartBytesMax = 64 << 20
-	}
 	if o.BulkKeys <= 0 {
 		o.BulkKeys = 16 << 10
 	}
@@ -196,21 +210,17 @@ func (o Options) withDefaults() Options {
 
 // Router answers the requests of etcd's KV service over regions.
 type Router struct {
-	oracle Oracle
-	stores Stores
-	opts   Options
-	counts counts
-	told   told
+	oracle  Oracle
+	leaders Leaders
+	reader  reader
+	opts    Options
+	told    told
 	// aboveFloor is one above the newest compaction that this node acknowledged. Its mark may lag.
 	aboveFloor told
-	// bulkSeen is set once a leader has shown that the level is 2, which this node may learn later.
-	bulkSeen atomic.Bool
-	direct   txn.DirectBudget
-	// These are apart from direct, because members of 0.6 refuse all such attempts.
-	directRevocations, directRegistrations txn.DirectBudget
+	// Each kind of direct attempt has its own budget, so that refusals of one kind do not suspend the others.
+	direct, directRevocations, directRegistrations txn.DirectBudget
 
 	leaseReads leaseReads
-	gets       getReader
 }
 
 // told is the highest revision in any answer of this node to a write or a linearizable read. Whoever
@@ -228,9 +238,8 @@ func (t *told) raise(rev int64) {
 
 // New returns a router. It owns nothing that would have to be closed.
 func New(oracle Oracle, stores Stores, opts Options) *Router {
-	opts = opts.withDefaults()
-	r := &Router{oracle: oracle, stores: stores, opts: opts, counts: newCounts()}
-	r.gets.stores, r.gets.opts = stores, &r.opts
+	r := &Router{oracle: oracle, leaders: stores, opts: opts.withDefaults()}
+	r.reader = reader{directory: oracle, replicas: stores, opts: &r.opts, counts: newCounts(), gets: getReader{replicas: stores, opts: &r.opts}}
 	return r
 }
 

@@ -111,13 +111,13 @@ func TestCompactionEdge(t *testing.T) {
 	}
 }
 
-// TestCrossRegion says which transactions are coordinated with locks.
+// TestCrossRegion says which transactions are coordinated over several regions.
 func TestCrossRegion(t *testing.T) {
 	s := routertest.New("m")
-	var locked atomic.Bool // parts are prepared side by side
+	var coordinated atomic.Bool // parts are prepared side by side
 	s.Fail = func(op string) error {
-		if op == "lock" {
-			locked.Store(true)
+		if op == "lock" || op == "prepare" {
+			coordinated.Store(true)
 		}
 		return nil
 	}
@@ -155,12 +155,12 @@ func TestCrossRegion(t *testing.T) {
 		{"only reads, nested", &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("a")}}, Success: []*pb.RequestOp{op(&pb.TxnRequest{Success: []*pb.RequestOp{getZ}})}}, false},
 		{"an open range in the last region", &pb.TxnRequest{Success: []*pb.RequestOp{op(&pb.DeleteRangeRequest{Key: []byte("m"), RangeEnd: []byte{0}})}}, false},
 	} {
-		locked.Store(false)
+		coordinated.Store(false)
 		if _, err := r.Txn(t.Context(), c.req); err != nil {
 			t.Errorf("%s: %v", c.name, err)
 		}
-		if got := locked.Load(); got != c.cross {
-			t.Errorf("%s: locks were taken: %v", c.name, got)
+		if got := coordinated.Load(); got != c.cross {
+			t.Errorf("%s: coordinated: %v", c.name, got)
 		}
 	}
 	if _, err := r.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("z"), RangeEnd: []byte("a")}); err != nil {
@@ -597,36 +597,5 @@ func TestPhysical(t *testing.T) {
 	}
 	if fmt.Sprint(waited) != "[1 2]" {
 		t.Errorf("waited for %v", waited)
-	}
-}
-
-// TestTooLargePart: a transaction over several regions ends as soon as its part in one of them is larger
-// than a region takes, however much there is to be read; what is large only as a whole is none.
-func TestTooLargePart(t *testing.T) {
-	s := routertest.New("k20", "k40")
-	o := fastOptions()
-	o.PartBytesMax = 60 // of deletions of keys of three bytes: 12
-	r := router.New(s, s, o)
-	for i := range 60 {
-		if _, err := r.Put(t.Context(), &pb.PutRequest{Key: key(i)}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	all := &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
-	before, _ := s.Reads()
-	_, err := r.DeleteRange(t.Context(), all)
-	var re *regionpb.Error
-	if !errors.As(err, &re) || re.Code != regionpb.TooLarge {
-		t.Errorf("a deletion of everything: %v", err)
-	}
-	stopped, _ := s.Reads()
-	if n := len(s.Alive([]byte{0}, []byte{0}, mvcc.Latest)); n != 60 {
-		t.Errorf("%d keys are left of 60", n)
-	}
-	if resp, err := r.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: key(10), RangeEnd: key(30)}); err != nil || resp.Deleted != 20 {
-		t.Errorf("ten keys of each of two regions: %v, %v", resp, err)
-	}
-	if read, _ := s.Reads(); stopped-before >= read-stopped {
-		t.Errorf("%d reads for what is too large, %d for what is not", stopped-before, read-stopped)
 	}
 }

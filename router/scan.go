@@ -43,7 +43,7 @@ func (sel selection) request(d *pdpb.Descriptor, v view, span mvcc.Span, limit, 
 // scan walks a span in key order, one reply of one region at a time. It finds the region of its
 // position anew for every reply, so that a region that splits or moves meanwhile does no harm.
 type scan struct {
-	r    *Router
+	r    *reader
 	v    view
 	sel  selection
 	span mvcc.Span
@@ -63,7 +63,7 @@ type scan struct {
 	charged int64
 }
 
-func (r *Router) scan(v view, sel selection, span mvcc.Span) *scan {
+func (r *reader) scan(v view, sel selection, span mvcc.Span) *scan {
 	return &scan{r: r, v: v, sel: sel, span: span, pos: span.Start, done: span.Empty()}
 }
 
@@ -83,7 +83,7 @@ func (s *scan) next(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error
 }
 
 func (s *scan) step(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error) {
-	d, ok := find(s.r.oracle.Regions(), s.pos)
+	d, ok := find(s.r.directory.Regions(), s.pos)
 	if !ok {
 		return nil, ErrNoRegion
 	}
@@ -182,12 +182,12 @@ func raced(err error) error {
 }
 
 // count returns the number of keys of a span, over several regions at a time.
-func (r *Router) count(ctx context.Context, v view, span mvcc.Span) (int64, error) {
-	regions := overlapping(r.oracle.Regions(), span)
+func (r *reader) count(ctx context.Context, v view, span mvcc.Span) (int64, error) {
+	regions := overlapping(r.directory.Regions(), span)
 	if len(regions) <= 1 {
 		return r.countSpan(ctx, v, span)
 	}
-	each, err := regionCounter{r}.each(ctx, v, span, regions)
+	each, err := r.countEach(ctx, v, span, regions)
 	if err != nil {
 		return 0, err
 	}
@@ -198,12 +198,8 @@ func (r *Router) count(ctx context.Context, v view, span mvcc.Span) (int64, erro
 	return total, nil
 }
 
-// regionCounter counts a span region by region.
-type regionCounter struct{ r *Router }
-
-// each returns the number of keys of a span in each of some regions, even if they have split or merged since.
-func (c regionCounter) each(ctx context.Context, v view, span mvcc.Span, regions []pdpb.Descriptor) ([]int64, error) {
-	r := c.r
+// countEach returns the number of keys of a span in each of some regions, even if they have split or merged since.
+func (r *reader) countEach(ctx context.Context, v view, span mvcc.Span, regions []pdpb.Descriptor) ([]int64, error) {
 	remote := r.readRemote(ctx, regions, func(d *pdpb.Descriptor) *regionpb.ReadRequest { return countRequest(d, v, span) })
 	each := make([]int64, len(regions))
 	err := inParallel(ctx, r.opts.CountWorkers, len(regions), func(ctx context.Context, i int) (err error) {
@@ -218,12 +214,12 @@ func (c regionCounter) each(ctx context.Context, v view, span mvcc.Span, regions
 }
 
 // countSpan counts on the caller's goroutine, region after region.
-func (r *Router) countSpan(ctx context.Context, v view, span mvcc.Span) (int64, error) {
+func (r *reader) countSpan(ctx context.Context, v view, span mvcc.Span) (int64, error) {
 	sum, _, err := r.measureSpan(ctx, v, span, plainCount)
 	return sum.Keys, err
 }
 
-// countKind is what a count asks of the replicas. Older releases make a plain count of every kind.
+// countKind is what a count asks of the replicas.
 type countKind int
 
 const (
@@ -232,8 +228,8 @@ const (
 	byScan                 // uses no stored or cached count
 )
 
-// measureSpan is countSpan of any kind. measured says that every replica has confirmed a kind other than plainCount.
-func (r *Router) measureSpan(ctx context.Context, v view, span mvcc.Span, kind countKind) (sum mvcc.KeyCount, measured bool, err error) {
+// measureSpan is countSpan of any kind. measured says that every replica has added up the lengths of its keys.
+func (r *reader) measureSpan(ctx context.Context, v view, span mvcc.Span, kind countKind) (sum mvcc.KeyCount, measured bool, err error) {
 	b := r.backoff()
 	measured = true
 	for !span.Empty() {
@@ -241,7 +237,7 @@ func (r *Router) measureSpan(ctx context.Context, v view, span mvcc.Span, kind c
 		switch {
 		case err == nil:
 			sum = sum.Plus(mvcc.KeyCount{Keys: resp.Count, KeyBytes: resp.KeyBytes})
-			measured = measured && (kind == withKeyBytes && resp.Measured || kind == byScan && resp.Scanned)
+			measured = measured && resp.Measured
 			if next == nil {
 				return sum, measured, nil
 			}
@@ -258,15 +254,15 @@ func (r *Router) measureSpan(ctx context.Context, v view, span mvcc.Span, kind c
 }
 
 // countStep counts what one region has of the span, and says where to go on; nil is the end.
-func (r *Router) countStep(ctx context.Context, v view, span mvcc.Span, kind countKind) (*regionpb.ReadResponse, []byte, error) {
-	d, ok := find(r.oracle.Regions(), span.Start)
+func (r *reader) countStep(ctx context.Context, v view, span mvcc.Span, kind countKind) (*regionpb.ReadResponse, []byte, error) {
+	d, ok := find(r.directory.Regions(), span.Start)
 	if !ok {
 		return nil, nil, ErrNoRegion
 	}
 	clip := span.Intersect(d.Span)
 	req := countRequest(d, v, span)
 	req.WantKeyBytes, req.WantScan = kind == withKeyBytes, kind == byScan
-	resp, err := r.stores.Read(ctx, *d, req)
+	resp, err := r.replicas.Read(ctx, *d, req)
 	if err != nil {
 		return nil, nil, raced(err)
 	}

@@ -87,7 +87,7 @@ func (r *Router) mustClaim(w *regionpb.WriteRequest) bool {
 		return false
 	}
 	many := w.Lease != nil && w.Lease.Op == regionpb.LeaseRevoke || w.Lease == nil && deletesRange(w.Txn)
-	return many && r.opts.Space.Short() && r.bulkEnabled()
+	return many && r.opts.Space.Short()
 }
 
 func deletesRange(req *pb.TxnRequest) bool {
@@ -152,7 +152,7 @@ func (a *attempt) boundBulk(ctx context.Context, effects []*regionpb.Effect) (ma
 	err := a.r.at(ctx, false, nil, func(ctx context.Context, p point) error {
 		return inParallel(ctx, a.r.opts.CountWorkers, len(effects), func(ctx context.Context, i int) error {
 			f := effects[i]
-			n, measured, err := a.r.measureSpan(ctx, p.view(0), mvcc.Span{Start: f.Key, End: f.Range.End}, withKeyBytes)
+			n, measured, err := a.r.reader.measureSpan(ctx, p.view(0), mvcc.Span{Start: f.Key, End: f.Range.End}, withKeyBytes)
 			if measured {
 				mu.Lock()
 				defer mu.Unlock()
@@ -196,7 +196,7 @@ func (a *attempt) claim(ctx context.Context, bulkBytes func(*regionpb.Effect) (i
 // measureBulk returns the size of a bulk effect's tombstones. Like countLocked, it reads the newest state.
 func (a *attempt) measureBulk(ctx context.Context, p point, f *regionpb.Effect) (bytes int64, err error) {
 	sel := selection{noValues: f.Detach == 0, lease: f.Detach}
-	for s := a.r.scan(p.view(0), sel, mvcc.Span{Start: f.Key, End: f.Range.End}); !s.done; {
+	for s := a.r.reader.scan(p.view(0), sel, mvcc.Span{Start: f.Key, End: f.Range.End}); !s.done; {
 		kvs, err := s.next(ctx, 0)
 		if err != nil {
 			return 0, err

@@ -87,7 +87,7 @@ func TestPrefixDeleteClaimsABoundWithoutReadingItsKeys(t *testing.T) {
 				exact += 2 * int64(len(key)+26)
 			}
 			space := &disk{room: exact * c.roomPercent / 100}
-			r := router.New(s, s, router.Options{Space: space, BulkKeys: 10, Level: func() pdpb.Level { return pdpb.LevelMax }})
+			r := router.New(s, s, router.Options{Space: space, BulkKeys: 10})
 			_, err := r.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
 			if refused := errors.As(err, new(*router.NoSpaceError)); refused != c.refused || !refused && (err != nil || space.granted < exact) {
 				t.Errorf("got %v with a claim of %d bytes for %d", err, space.granted, exact)

@@ -75,7 +75,7 @@ func (st *stream) run(ctx context.Context, span mvcc.Span) error {
 	if st.req.Limit > 0 {
 		total = st.req.Limit
 	}
-	s := st.r.chargedScan(budget.From(ctx), st.at.view(st.rev), selectionOf(st.req), span)
+	s := st.r.reader.chargedScan(budget.From(ctx), st.at.view(st.rev), selectionOf(st.req), span)
 	chunk := min(chunkKeys, total)
 	var sent int64
 	var pending []*mvccpb.KeyValue
@@ -178,7 +178,7 @@ func (st *stream) fill(ctx context.Context, s *scan, pending []*mvccpb.KeyValue,
 func (st *stream) count(ctx context.Context, v view, span mvcc.Span) (int64, error) {
 	ctx, cancel := st.r.deadline(ctx)
 	defer cancel()
-	return st.r.count(ctx, v, span)
+	return st.r.reader.count(ctx, v, span)
 }
 
 // sendSorted sends an answer that is complete already in chunks of the usual sizes.

@@ -127,7 +127,7 @@ type path struct {
 // decide finds the way that a transaction takes, and returns what it read for that, together with w.
 func (r *Router) decide(ctx context.Context, p point, w wanted, req *pb.TxnRequest) (*path, ahead, error) {
 	w.compares(req)
-	a, err := r.readAhead(ctx, p.view(p.rev), w)
+	a, err := r.reader.readAhead(ctx, p.view(p.rev), w)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -136,7 +136,7 @@ func (r *Router) decide(ctx context.Context, p point, w wanted, req *pb.TxnReque
 }
 
 func (r *Router) follow(ctx context.Context, p point, a ahead, req *pb.TxnRequest) (*path, error) {
-	ok, err := r.compares(ctx, p.view(p.rev), a, req.Compare)
+	ok, err := r.reader.compares(ctx, p.view(p.rev), a, req.Compare)
 	if err != nil {
 		return nil, err
 	}

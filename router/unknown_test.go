@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 
@@ -23,6 +24,10 @@ type silentLeader struct {
 }
 
 func (s *silentLeader) Regions() []pdpb.Descriptor { return []pdpb.Descriptor{{ID: 1}} }
+
+func (s *silentLeader) Attempt(context.Context, bool) (pdpb.AttemptID, error) { return 1, nil }
+
+func (s *silentLeader) LeaderStore(*pdpb.Descriptor) raftid.StoreID { return 1 }
 
 func (s *silentLeader) Write(_ context.Context, _ <-chan struct{}, _ pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	var kind regionpb.LeaseOp

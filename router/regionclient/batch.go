@@ -18,15 +18,13 @@ import (
 // batchReadsMax bounds the reads of one call.
 const batchReadsMax = 1024
 
-var _ router.BatchStores = (*Client)(nil)
-
 // storeBatch holds the reads for one store.
 type storeBatch struct {
 	places   []int // in the caller's list
 	requests [][]byte
 }
 
-// ReadRemote implements router.BatchStores.
+// ReadRemote implements router.Stores.
 func (c *Client) ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
 	batches := map[raftid.StoreID]storeBatch{}
 	for i, store := range c.cover(regions) {
@@ -39,7 +37,6 @@ func (c *Client) ReadRemote(ctx context.Context, regions []pdpb.Descriptor, requ
 	var wg sync.WaitGroup
 	for store, b := range batches {
 		wg.Go(func() {
-			// Releases without the method refuse it.
 			if err := c.readBatch(ctx, store, b, responses); err != nil {
 				c.cfg.Logger.Debug("batched read failed; reading regions one by one", zap.Stringer("store", store), zap.Error(err))
 			}

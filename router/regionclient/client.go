@@ -47,7 +47,7 @@ type Network interface {
 	Call(ctx context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error)
 }
 
-// Config configures a Client. All fields but Level, ElectionTimeout and Unfit are required.
+// Config configures a Client. All fields but ElectionTimeout and Unfit are required.
 type Config struct {
 	Self    raftid.StoreID
 	Local   Local
@@ -56,8 +56,6 @@ type Config struct {
 	Unfit func(raftid.StoreID) bool
 	// Regions returns the directory.
 	Regions func() []pdpb.Descriptor
-	// Level returns the format level of the cluster; nil means level 1.
-	Level func() pdpb.Level
 	// LockTime is how long a leader keeps an unused lock, and so how long a release is retried.
 	LockTime time.Duration
 	// ElectionTimeout, if above a second, replaces that as the timeout for one replica.

@@ -8,12 +8,9 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
-	"braid/router"
 )
 
-var _ router.DirectStores = (*Client)(nil)
-
-// LeaderStore implements router.DirectStores.
+// LeaderStore implements router.Stores.
 func (c *Client) LeaderStore(d *pdpb.Descriptor) raftid.StoreID {
 	store, local := c.lockStore(d, 0)
 	if !local && !c.reachable(store) {
@@ -22,7 +19,7 @@ func (c *Client) LeaderStore(d *pdpb.Descriptor) raftid.StoreID {
 	return store
 }
 
-// PrepareDirect implements router.DirectStores. A wrong leader hint is corrected by the fallback's lock request.
+// PrepareDirect implements router.Stores. A wrong leader hint is corrected by the fallback's lock request.
 func (c *Client) PrepareDirect(ctx context.Context, store raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error)) {
 	if store == c.cfg.Self {
 		c.cfg.Local.PrepareDirect(store, req, reply)

@@ -11,7 +11,6 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
-	"braid/router"
 )
 
 const (
@@ -21,8 +20,6 @@ const (
 	noticeTimeout = time.Second
 	noticePause   = 100 * time.Millisecond
 )
-
-var _ router.LockRenewer = (*Client)(nil)
 
 // Lock implements router.Stores. The grant names the store even after an error, since only the response may be lost.
 func (c *Client) Lock(ctx context.Context, d pdpb.Descriptor, req *regionpb.LockRequest) (g regionpb.LockGrant, err error) {
@@ -66,7 +63,7 @@ func (c *Client) Release(d pdpb.Descriptor, req *regionpb.ReleaseRequest) {
 	}
 }
 
-// Renew implements router.LockRenewer.
+// Renew implements router.Stores.
 func (c *Client) Renew(d pdpb.Descriptor, req *regionpb.ReleaseRequest) {
 	if store, local := c.lockStore(&d, req.Store); local {
 		c.cfg.Local.Renew(req)

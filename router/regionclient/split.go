@@ -25,7 +25,7 @@ type Placement interface {
 
 // Split splits the region that holds key at that key. It returns the region as it was and the new
 // region's id. EpochMismatch means that the returned region already begins at key. auto marks
-// the boundary as one that may be merged away automatically; it requires level 2.
+// the boundary as one that may be merged away automatically.
 func (c *Client) Split(ctx context.Context, pd Placement, key []byte, auto bool) (d pdpb.Descriptor, child pdpb.RegionID, err error) {
 	mismatch := regionpb.ErrorOf(regionpb.EpochMismatch)
 	for {

@@ -28,7 +28,7 @@ func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Desc
 		trace.Route(uint64(d.ID), uint64(leader))
 		trace.Enter(stage.Forward)
 		payload, decode := make([]byte, 0, 16), regionpb.DecodeWriteResponse
-		if trace != nil && c.cfg.Level != nil && c.cfg.Level() >= pdpb.LevelDirect {
+		if trace != nil {
 			payload = append(payload, regionpb.TimedWrite)
 			decode = func(data []byte) (*pb.TxnResponse, error) { return decodeTimedWrite(trace, data) }
 		}

@@ -166,6 +166,9 @@ func (s *Store) Release(_ pdpb.Descriptor, req *regionpb.ReleaseRequest) {
 	s.cross.freed.Broadcast()
 }
 
+// Renew implements router.Stores. Locks never expire here.
+func (s *Store) Renew(pdpb.Descriptor, *regionpb.ReleaseRequest) {}
+
 // Prepare implements router.Stores.
 func (s *Store) Prepare(ctx context.Context, _ pdpb.Descriptor, req *regionpb.PrepareRequest) (mvcc.Revision, error) {
 	if err := s.fail(ctx, "prepare"); err != nil {

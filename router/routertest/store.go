@@ -194,6 +194,9 @@ func (s *Store) RegionsVersion() uint64 {
 	return s.version
 }
 
+// Pin implements router.Oracle. The store removes no versions.
+func (s *Store) Pin() (release func()) { return func() {} }
+
 // region finds a region that a request names and may still name.
 func (s *Store) region(id pdpb.RegionID, epoch uint64, span mvcc.Span) error {
 	for _, d := range s.regions {
@@ -321,6 +324,11 @@ func (s *Store) Read(ctx context.Context, _ pdpb.Descriptor, req *regionpb.ReadR
 	}
 	s.largest = max(s.largest, size)
 	return resp, nil
+}
+
+// ReadRemote implements router.Stores. All regions are local.
+func (s *Store) ReadRemote(_ context.Context, regions []pdpb.Descriptor, _ func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
+	return make([]*regionpb.ReadResponse, len(regions))
 }
 
 // Hash implements router.Stores, with one stream for each region.

@@ -40,13 +40,11 @@ type Revocation struct {
 	Term uint64
 	// ListFull reports whether further deletions are counted instead of listed (T8).
 	ListFull func(effects, bytes int) bool
-	// PartBytesMax bounds the deletions listed for one participant.
-	PartBytesMax int
-	Mutants      RevocationMutants
+	Mutants  RevocationMutants
 
 	parts   []RevocationPart
-	live    LeaseRecords // the leases that this attempt revokes
-	deleted []partDeletions
+	live    LeaseRecords            // the leases that this attempt revokes
+	bulk    []*regionpb.DeleteRange // by participant; counts the keys that are not listed
 	effects []regionpb.Effect
 	bytes   int // of the listed effects
 }
@@ -62,11 +60,6 @@ type RevocationPart struct {
 	Region pdpb.Descriptor
 	Locks  []regionpb.LockSpan
 	Term   uint64
-}
-
-type partDeletions struct {
-	bytes int
-	bulk  *regionpb.DeleteRange // counts the keys that are not listed
 }
 
 // Plan returns the participants in key order (T5), or LeaseNotFound if no lease is left.
@@ -161,7 +154,7 @@ func (v *Revocation) Granted(grants []regionpb.LockGrant) bool {
 // LeaseNotFound or ErrStalePlan.
 func (v *Revocation) Recheck(records LeaseRecords) error {
 	v.live = v.matching(records)
-	v.deleted, v.effects, v.bytes = make([]partDeletions, len(v.parts)), nil, 0
+	v.bulk, v.effects, v.bytes = make([]*regionpb.DeleteRange, len(v.parts)), nil, 0
 	if len(v.live) == 0 {
 		return regionpb.ErrorOf(regionpb.LeaseNotFound)
 	}
@@ -202,21 +195,19 @@ func (v *Revocation) Live(part int) (ids []int64) {
 // the key starts a bulk effect. After TooLarge, several leases can still be revoked separately: a
 // bulk effect cannot interleave their keys.
 func (v *Revocation) Delete(part int, lease int64, key []byte) (startsBulk bool, err error) {
-	d := &v.deleted[part]
 	switch full := v.ListFull(len(v.effects), v.bytes); {
-	case d.bulk != nil:
-		d.bulk.Count++
-	case full && len(v.live) > 1, d.bytes > v.PartBytesMax:
+	case v.bulk[part] != nil:
+		v.bulk[part].Count++
+	case full && len(v.live) > 1:
 		return false, regionpb.ErrorOf(regionpb.TooLarge)
 	case full:
 		f := regionpb.BulkDelete(mvcc.Span{Start: bytes.Clone(key), End: v.parts[part].Region.Span.End}, lease, 1)
-		v.effects, d.bulk = append(v.effects, f), f.Range
+		v.effects, v.bulk[part] = append(v.effects, f), f.Range
 		return true, nil
 	default:
 		f := regionpb.Effect{Key: key, Delete: true, Detach: lease}
 		v.effects = append(v.effects, f)
 		v.bytes += f.Size()
-		d.bytes += f.Size()
 	}
 	return false, nil
 }

@@ -20,7 +20,7 @@ var leaseRegions = []pdpb.Descriptor{
 // planned returns a revocation of leases 1 and 2 that lists one deletion.
 func planned(t *testing.T, records LeaseRecords) (*Revocation, []RevocationPart) {
 	t.Helper()
-	v := &Revocation{Leases: []regionpb.LeaseLeft{{ID: 1, Grant: 5}, {ID: 2}}, Term: 9, PartBytesMax: 1 << 20}
+	v := &Revocation{Leases: []regionpb.LeaseLeft{{ID: 1, Grant: 5}, {ID: 2}}, Term: 9}
 	v.ListFull = func(effects, _ int) bool { return effects >= 1 }
 	parts, err := v.Plan(func(s mvcc.Span) []pdpb.Descriptor {
 		return slices.DeleteFunc(slices.Clone(leaseRegions), func(d pdpb.Descriptor) bool { return s.Intersect(d.Span).Empty() })
