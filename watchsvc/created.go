@@ -2,16 +2,7 @@ package watchsvc
 
 import "braid/mvcc"
 
-// RemoteSource is a Source whose replica can be on another store.
-type RemoteSource interface {
-	// Remote reports whether it is at present.
-	Remote() bool
-}
-
-func (s *source) remote() bool {
-	live, ok := s.live.(RemoteSource)
-	return ok && live.Remote()
-}
+func (s *source) remote() bool { return s.live.Remote() }
 
 // createdRevision returns the header of a watcher's created response. That is the current revision, as in etcd. But
 // some clients resume after it, and etcd follows it with the earlier events at once. If those depend on another store

@@ -19,7 +19,7 @@ func TestOnlyBacklogsShareResponses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			hub := New(Options{})
-			feed, stream := hub.Attach(mvcc.Span{}, 1, gap{through: 1}), hub.NewStream()
+			feed, stream := hub.Attach(mvcc.Span{}, 1, quietSource{through: 1}), hub.NewStream()
 			defer stream.Close()
 			if err := stream.Watch(t.Context(), Request{PrevKV: tc.prevKV}); err != nil {
 				t.Fatal(err)
@@ -65,7 +65,7 @@ type busyStream struct {
 
 func newBusyStream(t *testing.T) *busyStream {
 	hub := New(Options{})
-	s := &busyStream{t: t, feed: hub.Attach(mvcc.Span{}, 1, gap{through: 1}), Stream: hub.NewStream(), fed: 1, taken: 1}
+	s := &busyStream{t: t, feed: hub.Attach(mvcc.Span{}, 1, quietSource{through: 1}), Stream: hub.NewStream(), fed: 1, taken: 1}
 	t.Cleanup(s.Close)
 	return s
 }

@@ -19,21 +19,6 @@ const (
 	filterBytesMax = 256 << 10
 )
 
-// PolledSource is a Source that is told what its watchers wait for. Its methods are called with the hub's locks held,
-// and must not block.
-type PolledSource interface {
-	// Awaited reports that a progress request or another region's event needs the source to advance (W12).
-	Awaited()
-	// FilterRevoked reports that the last result of Feed.Filter has been revoked.
-	FilterRevoked()
-}
-
-// OnceAwaitedSource is a PolledSource that can advance to one revision, without expecting that more will be awaited.
-type OnceAwaitedSource interface {
-	// AwaitedThrough reports that a progress request needs the source to reach a revision (W12).
-	AwaitedThrough(rev mvcc.Revision)
-}
-
 // Filter covers the keys of a region that are watched, until it is revoked.
 type Filter struct {
 	Keys    keyset.Set
@@ -56,20 +41,6 @@ func (s *source) revokeFilter() {
 	if f := s.filtering.current; f != nil {
 		f.revoked.Store(true)
 		s.filtering.current = nil
-	}
-}
-
-func (s *source) await() {
-	if live, ok := s.live.(PolledSource); ok {
-		live.Awaited()
-	}
-}
-
-func (s *source) awaitThrough(rev mvcc.Revision) {
-	if live, ok := s.live.(OnceAwaitedSource); ok {
-		live.AwaitedThrough(rev)
-	} else {
-		s.await()
 	}
 }
 
@@ -141,9 +112,7 @@ func (h *Hub) coverLocked(w *watcher) {
 	for _, s := range w.group.sources {
 		if f := s.filtering.current; f != nil && !f.Keys.Covers(w.span.Intersect(s.span)) && !h.o.Mutants.KeepFilter {
 			s.revokeFilter()
-			if live, ok := s.live.(PolledSource); ok {
-				live.FilterRevoked()
-			}
+			s.live.FilterRevoked()
 		}
 		if w.next <= s.filtering.through && !s.filtering.kept.Covers(w.span.Intersect(s.span)) && !h.o.Mutants.ReadFiltered {
 			h.win.m.dropFiltered(s)

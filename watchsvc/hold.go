@@ -13,12 +13,6 @@ import (
 // stallAfter is how long a client may take nothing without losing its holds.
 const stallAfter = 10 * time.Second
 
-// CollectedSource is a Source that can have history below its floor.
-type CollectedSource interface {
-	// Collected is the GC threshold, below which history may be gone.
-	Collected() mvcc.Revision
-}
-
 // instant is a time after Hub.origin. Zero means none.
 type instant time.Duration
 
@@ -123,11 +117,7 @@ func (s *Stream) firstHeld() mvcc.Revision {
 func (h *Hub) collectedLocked(sources []*source) mvcc.Revision {
 	threshold := mvcc.Revision(-1)
 	for _, s := range sources {
-		if c, ok := s.live.(CollectedSource); ok {
-			threshold = max(threshold, c.Collected())
-		} else {
-			threshold = max(threshold, h.hint, s.live.Floor())
-		}
+		threshold = max(threshold, s.live.Collected())
 	}
 	return threshold
 }

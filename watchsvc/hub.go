@@ -24,7 +24,6 @@
 package watchsvc
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -45,13 +44,34 @@ type Source interface {
 	// CompleteThrough is a revision at or below which no further event will be fed. What it
 	// counts on was fed before it returns.
 	CompleteThrough() mvcc.Revision
-	// Floor is the revision below which history may be gone.
+	// Floor is the revision below which new watchers get no history.
 	Floor() mvcc.Revision
+	// Collected is the GC threshold, below which history may be gone. It is at most Floor.
+	Collected() mvcc.Revision
+	// TrackIdle reports whether the source is complete through each revision that Options.TakeWoken returns from
+	// now on, until that names the region or the source's Feed is changed. The hub does not poll it meanwhile.
+	TrackIdle() (region uint64, ok bool)
 	// Led says whether the replica knows a leader of its region; without one it falls behind.
 	Led() bool
 	// Watched says that somebody begins to watch the region, or that nobody does any more. It is
 	// called with the hub's lock held: nothing but a Feed of the hub may be called from it.
 	Watched(bool)
+
+	Polled
+}
+
+// Polled is the part of a Source that matters while its replica is on another store. It is told what its watchers wait
+// for. Its methods are called with the hub's locks held.
+type Polled interface {
+	// Remote reports whether the replica is on another store at present.
+	Remote() bool
+	// Awaited reports that a progress request or another region's event needs the source to advance, and that more
+	// of those are likely.
+	Awaited()
+	// AwaitedThrough reports that one progress request needs the source to reach a revision.
+	AwaitedThrough(rev mvcc.Revision)
+	// FilterRevoked reports that the last result of Feed.Filter has been revoked.
+	FilterRevoked()
 }
 
 // History is the store's state engine, and those of others for regions that are not here.
@@ -59,8 +79,13 @@ type History interface {
 	// Events calls fn with the events of span whose revisions lie in [from, to], in order; slices
 	// are valid during the call.
 	Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(v *mvcc.Version) error) error
-	// Get returns the newest version of a key with Mod <= at.
-	Get(ctx context.Context, key []byte, at mvcc.Revision) (mvcc.Version, bool, error)
+	// Reachable reports whether there is a live replica for each part of a span's history up to a revision.
+	// It does not block.
+	Reachable(span mvcc.Span, to mvcc.Revision) bool
+	// GetAll fills in each lookup with the newest version of its key at its revision.
+	GetAll(ctx context.Context, lookups []Lookup) error
+	// GetLocal does so for one lookup if that needs no other node, and reports whether it could.
+	GetLocal(l *Lookup) bool
 }
 
 // Options of a Hub; zero values mean the defaults.
@@ -176,8 +201,7 @@ type Hub struct {
 	o          Options
 	background bool // may start goroutines
 
-	local       LocalHistory // nil without prefetching
-	prefetchers *semaphore.Weighted
+	prefetchers *semaphore.Weighted // nil without prefetching
 
 	win struct {
 		sync.Mutex
@@ -261,8 +285,8 @@ func NewHub(o Options) *Hub {
 	}
 	h := New(o)
 	h.background = true
-	if local, ok := o.History.(LocalHistory); ok && h.o.Prefetchers > 1 {
-		h.local, h.prefetchers = local, semaphore.NewWeighted(int64(prefetchingStreams*h.o.Prefetchers))
+	if h.o.Prefetchers > 1 {
+		h.prefetchers = semaphore.NewWeighted(int64(prefetchingStreams * h.o.Prefetchers))
 	}
 	h.waker = newWaker()
 	h.wg.Go(func() { h.waker.run(h.done) })
@@ -316,47 +340,13 @@ type Feed struct {
 	s   *source
 }
 
-// Attach makes a region known that is complete through a revision, before it feeds anything. It may be one of
-// those that Narrow has left out.
+// Attach makes a region known that is complete through a revision, before it feeds anything.
 func (h *Hub) Attach(span mvcc.Span, through mvcc.Revision, src Source) *Feed {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.win.Lock()
-	s := h.win.m.gapAt(span.Start)
-	if s == nil {
-		defer h.win.Unlock()
-		return &Feed{hub: h, s: h.win.m.Add(span, through, src)}
-	}
-	whole := s.span
-	h.win.Unlock()
-	if !bytes.Equal(whole.Start, span.Start) {
-		s = h.splitLocked(s, span.Start, s.live) // and what is before it stays as it is
-	}
-	if span.End != nil && !bytes.Equal(whole.End, span.End) {
-		h.splitLocked(s, span.End, s.live)
-	}
-	if s.live = src; s.groups > 0 {
-		src.Watched(true)
-	}
-	return &Feed{hub: h, s: s}
-}
-
-// gap stands in for regions of which nothing is known yet but that they will come: nothing happens there.
-type gap struct{ through, floor mvcc.Revision }
-
-func (g gap) CompleteThrough() mvcc.Revision { return g.through }
-func (g gap) Floor() mvcc.Revision           { return g.floor }
-func (g gap) Led() bool                      { return false }
-func (g gap) Watched(bool)                   {}
-
-// Narrow says that the region has lost its keys from one on to regions that are not attached yet, as when a snapshot
-// brings a state from after a split. Whoever watches there waits for them. Until it has returned the region's source
-// must not tell of the new state.
-func (f *Feed) Narrow(key []byte) {
-	g := gap{f.s.live.CompleteThrough(), f.s.live.Floor()}
-	f.hub.mu.Lock()
-	defer f.hub.mu.Unlock()
-	f.hub.splitLocked(f.s, key, g)
+	defer h.win.Unlock()
+	return &Feed{hub: h, s: h.win.m.Add(span, through, src)}
 }
 
 // Events adds a batch of events in (revision, sub) order; nothing at or below through comes later.

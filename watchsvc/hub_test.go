@@ -30,7 +30,22 @@ type store struct {
 	demands int
 }
 
+// quietSource is a local replica without a leader, in which nothing happens.
+type quietSource struct{ through mvcc.Revision }
+
+func (q quietSource) CompleteThrough() mvcc.Revision { return q.through }
+func (quietSource) Floor() mvcc.Revision             { return 0 }
+func (quietSource) Collected() mvcc.Revision         { return 0 }
+func (quietSource) TrackIdle() (uint64, bool)        { return 0, false }
+func (quietSource) Led() bool                        { return false }
+func (quietSource) Watched(bool)                     {}
+func (quietSource) Remote() bool                     { return false }
+func (quietSource) Awaited()                         {}
+func (quietSource) AwaitedThrough(mvcc.Revision)     {}
+func (quietSource) FilterRevoked()                   {}
+
 type storeRegion struct {
+	quietSource
 	s       *store
 	span    mvcc.Span
 	feed    *Feed
@@ -55,6 +70,8 @@ func (r *storeRegion) Floor() mvcc.Revision {
 	defer r.s.mu.Unlock()
 	return r.s.floor
 }
+
+func (r *storeRegion) Collected() mvcc.Revision { return r.Floor() }
 
 func (r *storeRegion) complete(through mvcc.Revision) {
 	r.mu.Lock()
@@ -83,15 +100,24 @@ func (s *store) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Sp
 	return nil
 }
 
-func (s *store) Get(_ context.Context, key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
+func (s *store) Reachable(mvcc.Span, mvcc.Revision) bool { return true }
+
+func (s *store) GetAll(_ context.Context, lookups []Lookup) error {
+	for i := range lookups {
+		s.GetLocal(&lookups[i])
+	}
+	return nil
+}
+
+func (s *store) GetLocal(l *Lookup) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := len(s.events) - 1; i >= 0; i-- {
-		if v := s.events[i]; v.Mod <= at && bytes.Equal(v.Key, key) {
-			return v, true, nil
+	for _, v := range s.events {
+		if v.Mod <= l.At && bytes.Equal(v.Key, l.Key) {
+			l.Version, l.Found = v, true
 		}
 	}
-	return mvcc.Version{}, false, nil
+	return true
 }
 
 var tiny = Options{WindowBytes: 12 * eventOverheadBytes, QueueMax: 3, QueueBytesMax: 4 * eventOverheadBytes, BatchRevisions: 3,
@@ -349,61 +375,6 @@ func TestSplit(t *testing.T) {
 	l.hub.Poke()
 	if r := l.take(s); r.ID != 2 || string(r.Events[0].Kv.Key) != "b7" {
 		t.Fatalf("both halves: %+v", r)
-	}
-}
-
-// TestNarrow: a snapshot leaves a region with fewer keys, and those that have the others come one by one, with
-// states that hold what happened meanwhile.
-func TestNarrow(t *testing.T) {
-	l := newLab(t, Options{})
-	s := l.hub.NewStream()
-	defer s.Close()
-	l.watch(s, 0, mvcc.Span{Start: []byte("b"), End: []byte("c")}) // 0
-	l.watch(s, 0, mvcc.Key([]byte("b7")))                          // 1
-	l.regions[1].feed.Narrow([]byte("b3"))
-	l.regions[1].span.End = []byte("b3")
-	if rev := l.put(1, "b1", true); s.Led() || l.regions[1].feed.Through() != rev {
-		t.Fatalf("led %v, complete through %d of %d", s.Led(), l.regions[1].feed.Through(), rev)
-	}
-	// They are attached in any order.
-	for i, span := range []mvcc.Span{{Start: []byte("b6"), End: []byte("b9")}, {Start: []byte("b3"), End: []byte("b6")}, {Start: []byte("b9"), End: []byte("c")}} {
-		l.s.mu.Lock()
-		l.s.current++
-		rev := l.s.current
-		l.s.events = append(l.s.events, mvcc.Version{Key: append(span.Start[:1:1], span.Start[1]+1), Mod: rev, Create: rev, Version: 1})
-		l.s.mu.Unlock()
-		r := &storeRegion{s: l.s, span: span, through: 1}
-		r.feed = l.hub.Attach(span, 1, r)
-		l.regions = append(l.regions, r)
-		if !r.watched.Load() {
-			t.Errorf("%v is watched", span)
-		}
-		r.feed.Reset(rev)
-		r.complete(rev)
-		if i == 0 {
-			if got := l.take(s); got.ID != 1 || string(got.Events[0].Kv.Key) != "b7" {
-				t.Fatalf("%+v", got)
-			}
-		}
-	}
-	if !s.Led() {
-		t.Error("everything is here, and somebody has no leader")
-	}
-	for _, r := range l.regions {
-		r.complete(l.s.current)
-	}
-	l.hub.Poke()
-	var keys []string
-	for len(keys) < 4 {
-		for _, e := range l.take(s).Events {
-			keys = append(keys, string(e.Kv.Key))
-		}
-	}
-	if want := []string{"b1", "b7", "b4", "b:"}; !slices.Equal(keys, want) {
-		t.Errorf("%v, want %v", keys, want)
-	}
-	if rev := l.put(l.owner("b4"), "b4", false); l.take(s).Revision != rev {
-		t.Error("nothing more comes")
 	}
 }
 

@@ -10,13 +10,6 @@ import (
 // Every write advances all regions, but changes few. So the hub polls only the active sources, and the idle ones share
 // one watermark (W9). Each source of a group is either active or idle.
 
-// IdleSource is a Source that need not be polled while nothing happens in its region.
-type IdleSource interface {
-	// TrackIdle reports whether the source is complete through each revision that Options.TakeWoken returns from
-	// now on, until that names the region or the source's Feed is changed.
-	TrackIdle() (region uint64, ok bool)
-}
-
 // idlePolls is how often a source is polled after a change before it may become idle. A write takes two or three
 // turns, so by then its groups have usually released its events.
 const idlePolls = 8
@@ -100,11 +93,7 @@ func (h *Hub) advanceIdle() (active, unchanged []*source) {
 
 // tryIdle makes a source idle if its region is. It leaves the active list at the next poll.
 func (h *Hub) tryIdle(s *source) {
-	live, ok := s.live.(IdleSource)
-	if !ok {
-		return
-	}
-	region, ok := live.TrackIdle()
+	region, ok := s.live.TrackIdle()
 	if !ok {
 		return
 	}

@@ -23,7 +23,7 @@ type orderedStore struct {
 }
 
 type orderedRegion struct {
-	gap
+	quietSource
 	s       *orderedStore
 	id      uint64
 	feed    *Feed

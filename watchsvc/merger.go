@@ -112,16 +112,6 @@ func (m *Merger) Split(s *source, key []byte, live Source) *source {
 	return m.Add(right, s.through, live)
 }
 
-// gapAt returns the source that stands in for the region of a key, nil when there is none.
-func (m *Merger) gapAt(key []byte) *source {
-	if sources, ok := m.Cover(mvcc.Key(key)); ok {
-		if _, ok := sources[0].live.(gap); ok {
-			return sources[0]
-		}
-	}
-	return nil
-}
-
 // Resize changes how many bytes the window may hold; what is too much leaves with the next Feed.
 func (m *Merger) Resize(bytesMax int) { m.bytesMax = bytesMax }
 

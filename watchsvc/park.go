@@ -12,18 +12,11 @@ import (
 // parkFor is how long a group stays parked at most.
 const parkFor = 100 * time.Millisecond
 
-// HistoryLocator is the optional part of a History whose reads can depend on other nodes.
-type HistoryLocator interface {
-	// Reachable reports whether there is a live replica for each part of a span's history up to a revision.
-	// It does not block.
-	Reachable(span mvcc.Span, to mvcc.Revision) bool
-}
-
 // park parks a group whose history is unreachable, if the stream has other groups. Otherwise the read may as well
 // wait, and fail, which sends the client to another node.
 func (s *Stream) park(g *group, span mvcc.Span, to mvcc.Revision) bool {
 	h := s.hub
-	if l, ok := h.o.History.(HistoryLocator); !ok || l.Reachable(span, to) {
+	if h.o.History.Reachable(span, to) {
 		return false
 	}
 	h.mu.Lock()

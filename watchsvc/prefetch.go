@@ -27,12 +27,6 @@ const (
 	prefetchValueBytes = 4 << 10
 )
 
-// LocalHistory is the optional part of a History that can read without waiting for another node.
-type LocalHistory interface {
-	// GetLocal fills in what Get would return, and reports whether it could. Any goroutine may call it.
-	GetLocal(l *Lookup) bool
-}
-
 // prefetchBatch is the lookups of the first responses of a queue.
 type prefetchBatch struct {
 	lookups   []*Lookup
@@ -51,7 +45,7 @@ func (r *Response) prefetchable() []*mvccpb.Event {
 // prefetch reads previous values for the head of the queue, unless that was tried. Only Next's goroutine removes
 // responses, so those of the batch stay in place meanwhile.
 func (s *Stream) prefetch(ctx context.Context) {
-	if s.hub.local == nil {
+	if s.hub.prefetchers == nil {
 		return
 	}
 	if b := s.beginPrefetch(); b.lookups != nil {
@@ -141,7 +135,7 @@ func (h *Hub) readParallel(ctx context.Context, lookups []*Lookup, bytesMax int)
 // readAhead keeps the result of a lookup if it fits, and reports whether there is room for more.
 func (h *Hub) readAhead(l *Lookup, bytes *atomic.Int64, bytesMax int) bool {
 	result := *l
-	if !h.local.GetLocal(&result) {
+	if !h.o.History.GetLocal(&result) {
 		return true
 	}
 	if bytes.Add(int64(result.size())) > int64(bytesMax) {

@@ -14,6 +14,7 @@ import (
 // overwrites is a region with one key, which every revision writes. A previous value begins with its revision.
 type overwrites struct {
 	History
+	quietSource
 	valueBytes int
 	onLocal    func(*Lookup) bool // false refuses the read
 
@@ -25,10 +26,9 @@ type overwrites struct {
 	through, local, serial atomic.Int64
 }
 
-func (o *overwrites) CompleteThrough() mvcc.Revision { return mvcc.Revision(o.through.Load()) }
-func (o *overwrites) Floor() mvcc.Revision           { return 0 }
-func (o *overwrites) Led() bool                      { return true }
-func (o *overwrites) Watched(bool)                   {}
+func (o *overwrites) CompleteThrough() mvcc.Revision          { return mvcc.Revision(o.through.Load()) }
+func (o *overwrites) Led() bool                               { return true }
+func (o *overwrites) Reachable(mvcc.Span, mvcc.Revision) bool { return true }
 
 func (o *overwrites) version(at mvcc.Revision) mvcc.Version {
 	value := make([]byte, max(o.valueBytes, 8))
@@ -36,9 +36,12 @@ func (o *overwrites) version(at mvcc.Revision) mvcc.Version {
 	return mvcc.Version{Key: []byte("k"), Value: value, Create: 1, Mod: at, Version: int64(at)}
 }
 
-func (o *overwrites) Get(_ context.Context, _ []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
-	o.serial.Add(1)
-	return o.version(at), true, nil
+func (o *overwrites) GetAll(_ context.Context, lookups []Lookup) error {
+	o.serial.Add(int64(len(lookups)))
+	for i := range lookups {
+		lookups[i].Version, lookups[i].Found = o.version(lookups[i].At), true
+	}
+	return nil
 }
 
 func (o *overwrites) GetLocal(l *Lookup) bool {

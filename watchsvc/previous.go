@@ -43,23 +43,6 @@ func (r *Response) TakeLookup(i int) (Lookup, bool) {
 	return l, ok
 }
 
-// BatchHistory is a History for which many reads together cost less than each alone.
-type BatchHistory interface {
-	History
-	// GetAll fills in what Get would return for each lookup.
-	GetAll(ctx context.Context, lookups []Lookup) error
-}
-
-// Previous returns what a key held just before a revision, for prev_kv; false when it did not
-// exist or the history of then may be gone.
-func (h *Hub) Previous(ctx context.Context, key []byte, rev mvcc.Revision) (mvcc.Version, bool, error) {
-	l := []Lookup{{Key: key, At: rev - 1}}
-	if err := h.Lookup(ctx, l); err != nil || !l[0].Found {
-		return mvcc.Version{}, false, err
-	}
-	return l[0].Version, true, nil
-}
-
 // Lookup reads many previous values at once. A lookup is not found if its key did not exist or its
 // revision is compacted.
 func (h *Hub) Lookup(ctx context.Context, lookups []Lookup) error {
@@ -77,7 +60,7 @@ func (h *Hub) Lookup(ctx context.Context, lookups []Lookup) error {
 // getMissing reads the lookups that were not prefetched.
 func (h *Hub) getMissing(ctx context.Context, lookups []Lookup) error {
 	if !slices.ContainsFunc(lookups, func(l Lookup) bool { return l.read }) {
-		return h.getAll(ctx, lookups)
+		return h.o.History.GetAll(ctx, lookups)
 	}
 	var missing []Lookup
 	for _, l := range lookups {
@@ -88,7 +71,7 @@ func (h *Hub) getMissing(ctx context.Context, lookups []Lookup) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	if err := h.getAll(ctx, missing); err != nil {
+	if err := h.o.History.GetAll(ctx, missing); err != nil {
 		return err
 	}
 	for i := range lookups {
@@ -97,17 +80,6 @@ func (h *Hub) getMissing(ctx context.Context, lookups []Lookup) error {
 		}
 	}
 	return nil
-}
-
-func (h *Hub) getAll(ctx context.Context, lookups []Lookup) (err error) {
-	if batch, ok := h.o.History.(BatchHistory); ok {
-		return batch.GetAll(ctx, lookups)
-	}
-	for i := 0; i < len(lookups) && err == nil; i++ {
-		l := &lookups[i]
-		l.Version, l.Found, err = h.o.History.Get(ctx, l.Key, l.At)
-	}
-	return err
 }
 
 // retains reports whether a key's state at a revision is certainly not compacted.

@@ -63,7 +63,9 @@ func (h *Hub) dueGroups() []*group {
 		changed := slices.ContainsFunc(sources, func(s *source) bool { return s.lastChange() > g.frontier })
 		if changed && len(g.sources) > 1 {
 			for _, s := range sources {
-				s.await()
+				if s != &h.win.m.idle { // which stands for local replicas, and has no Source
+					s.live.Awaited()
+				}
 			}
 		}
 		switch upto := h.win.m.Through(sources); {

@@ -502,9 +502,9 @@ func (s *Stream) awaitSources(target mvcc.Revision) {
 	for g := range s.shares {
 		for _, src := range g.sources {
 			if len(s.shares) == 1 {
-				src.awaitThrough(max(target, s.highest))
+				src.live.AwaitedThrough(max(target, s.highest))
 			} else {
-				src.await() // the response must also cover what the other groups send meanwhile
+				src.live.Awaited() // the response must also cover what the other groups send meanwhile
 			}
 		}
 	}

@@ -14,9 +14,9 @@ func gaveUp(ctx context.Context, err error) bool {
 }
 
 // unreachableEvents returns an error whose probe reads up to the first event.
-func (s *Service) unreachableEvents(err error, from, to mvcc.Revision, span mvcc.Span) error {
+func (h *History) unreachableEvents(err error, from, to mvcc.Revision, span mvcc.Span) error {
 	return &watchsvc.UnreachableError{Err: err, Probe: func(ctx context.Context) error {
-		if err := s.Events(ctx, from, to, span, func(*mvcc.Version) error { return errPageFull }); !errors.Is(err, errPageFull) {
+		if err := h.Events(ctx, from, to, span, func(*mvcc.Version) error { return errPageFull }); !errors.Is(err, errPageFull) {
 			return err
 		}
 		return nil
@@ -25,11 +25,11 @@ func (s *Service) unreachableEvents(err error, from, to mvcc.Revision, span mvcc
 
 // unreachableLookups returns an error whose probe repeats the first lookups. It keeps only a few, because their
 // values are not charged to the stream.
-func (s *Service) unreachableLookups(err error, pending []*watchsvc.Lookup) error {
+func (h *History) unreachableLookups(err error, pending []*watchsvc.Lookup) error {
 	const probeLookups = 32
 	lookups := make([]watchsvc.Lookup, min(len(pending), probeLookups))
 	for i := range lookups {
 		lookups[i] = watchsvc.Lookup{Key: pending[i].Key, At: pending[i].At}
 	}
-	return &watchsvc.UnreachableError{Err: err, Probe: func(ctx context.Context) error { return s.GetAll(ctx, lookups) }}
+	return &watchsvc.UnreachableError{Err: err, Probe: func(ctx context.Context) error { return h.GetAll(ctx, lookups) }}
 }

@@ -7,15 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/watchsvc"
-	"braid/watchsvc/remote/remotepb"
 )
 
 const keys = "abcdefgh"
@@ -53,8 +49,6 @@ type store struct {
 	due       time.Duration
 	down      bool // according to the failure detector
 	silent    bool // drops polls
-	released  bool // lacks rpcid.WatchLookup
-	unaware   bool // ignores the options of polls that are newer than release 0.6
 }
 
 type fakeReplica struct{ regionpb.Position }
@@ -75,7 +69,7 @@ func newClusterOf(stores int, cfg Config, hub watchsvc.Options) *cluster {
 		s := &store{cluster: c, directory: 1, stored: map[byte]mvcc.Revision{}}
 		cfg.Self, cfg.Order, cfg.Engine, cfg.Network, cfg.Clock = raftid.StoreID(i+1), s, s, c, c
 		s.service = New(cfg)
-		hub.History, hub.Current = s.service, s.Current
+		hub.History, hub.Current = s.service.History, s.Current
 		s.hub = watchsvc.New(hub)
 		s.service.Bind(s.hub)
 		if c.stores = append(c.stores, s); i < 2 {
@@ -101,10 +95,7 @@ func (c *cluster) Sleep(_ context.Context, d time.Duration) error {
 
 func (c *cluster) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, _ time.Duration) ([]byte, error) {
 	c.calls[method]++
-	if c.stores[to-1].released && method == rpcid.WatchLookup {
-		return nil, ErrRefused
-	}
-	return c.stores[to-1].service.ServeRead(ctx, method, payload)
+	return c.stores[to-1].service.Server.ServeRead(ctx, method, payload)
 }
 
 func (c *cluster) send(to raftid.StoreID, payload []byte, done func([]byte, error)) func() {
@@ -112,32 +103,14 @@ func (c *cluster) send(to raftid.StoreID, payload []byte, done func([]byte, erro
 	c.polled.polls++
 	c.polled.bytes += len(payload)
 	if s := c.stores[to-1]; !s.silent {
-		if s.unaware {
-			payload = withoutNewOptions(payload)
-		}
 		c.packets = append(c.packets, func() {
-			s.service.ServePoll(ctx, payload, func(b []byte, err error) {
+			s.service.Server.ServePoll(ctx, payload, func(b []byte, err error) {
 				c.polled.bytes += len(b)
 				c.packets = append(c.packets, func() { done(b, err) })
 			})
 		})
 	}
 	return cancel
-}
-
-func withoutNewOptions(payload []byte) []byte {
-	if payload[0] != optionsTag {
-		return payload
-	}
-	var req remotepb.PollRequest
-	if err := proto.Unmarshal(payload[1:], &req); err != nil {
-		panic(err)
-	}
-	payload, err := proto.MarshalOptions{}.MarshalAppend([]byte{optionsTag}, &remotepb.PollRequest{Poll: req.Poll, Regions: req.Regions})
-	if err != nil {
-		panic(err)
-	}
-	return payload
 }
 
 // run lets time pass. A service gets only the steps that it asks for.
@@ -212,15 +185,16 @@ func (s *store) Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
 	return v, ok, nil
 }
 
-func (s *store) Events(_ context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
-	for _, v := range s.events(from, to, span) {
-		if s.onRead(s); v.Mod <= s.stored[v.Key[0]] {
+func (s *store) EventsBetween(_ context.Context, from, to mvcc.EventID, span mvcc.Span, _ int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
+	for _, v := range s.events(from.Rev, lastRevision(to), span) {
+		s.onRead(s)
+		if v.Mod <= s.stored[v.Key[0]] && !v.ID().Before(from) && v.ID().Before(to) {
 			if err := fn(&v); err != nil {
-				return err
+				return v.ID(), err
 			}
 		}
 	}
-	return nil
+	return to, nil
 }
 
 func (s *store) fill(span mvcc.Span, through mvcc.Revision) {
@@ -364,4 +338,15 @@ func (w *watch) readAll() error {
 		return fmt.Errorf("watch of %v still waits for revision %d", w.span, missing[0].Mod)
 	}
 	return nil
+}
+
+// sourceOf returns the store whose replica feeds watches of a key, or 0 if none has been chosen.
+func (s *Service) sourceOf(key []byte) raftid.StoreID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := s.segments[s.find(key)]
+	if g.source.Load() != nil {
+		return s.cfg.Self
+	}
+	return g.upstream.store
 }

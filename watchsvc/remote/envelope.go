@@ -15,9 +15,9 @@ import (
 	"braid/watchsvc/remote/remotepb"
 )
 
-// From cluster version 2, a poll is wrapped in a remotepb.PollRequest with its options. A store may ignore any of them,
-// as older releases do, and the response shows what it did. A response is plain and begins with wireVersion, or is
-// compressed and begins with compressedTag, or is a remotepb.PollResponse, which begins with neither.
+// A poll is wrapped in a remotepb.PollRequest with its options. A prompt has none, and is sent plain. A response is plain
+// and begins with wireVersion, or is compressed and begins with compressedTag, or is a remotepb.PollResponse, which
+// begins with neither.
 
 const (
 	// optionsTag begins a remotepb.PollRequest, in place of wireVersion.
@@ -44,9 +44,9 @@ type pollResponse struct {
 	unknownFilter bool
 }
 
-// addOptions wraps a plain poll, and records its filters.
-func (s *Service) addOptions(plain []byte, p *poll, store raftid.StoreID, now time.Duration) ([]byte, error) {
-	req := &remotepb.PollRequest{Poll: plain, Regions: s.previous.wanted(p.request.regions, now), Lazy: p.mode == lazyPoll, Compress: true}
+// encodePoll encodes a poll with its options, and records its filters.
+func (s *Service) encodePoll(p *poll, store raftid.StoreID, now time.Duration) ([]byte, error) {
+	req := &remotepb.PollRequest{Poll: p.request.append(nil), Regions: s.previous.wanted(p.request.regions, now), Lazy: p.mode == lazyPoll, Compress: true}
 	for i, g := range p.segments {
 		filter, sent := g.upstream.filter.next(store)
 		if filter != nil {
@@ -92,8 +92,7 @@ func encodeResponse(updates []update, previous []*remotepb.Previous, o *pollOpti
 			resp.Skipped = append(resp.Skipped, uint64(u.skipped))
 		}
 	}
-	// Older releases expect the wrapper exactly if they have asked for previous values.
-	if len(o.previous) > 0 || resp.Skipped != nil || resp.UnknownFilter {
+	if len(previous) > 0 || resp.Skipped != nil || resp.UnknownFilter {
 		data, err = proto.Marshal(resp)
 		if err != nil {
 			return nil, err

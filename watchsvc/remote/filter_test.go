@@ -2,6 +2,7 @@ package remote
 
 import (
 	"bytes"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -9,7 +10,6 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/watchsvc"
 )
 
@@ -21,7 +21,7 @@ const past = 80
 
 // filtering returns a cluster whose third store has a filter for a watch of key a.
 func filtering(t *testing.T, stores int, m watchsvc.Mutants) (*cluster, *watch) {
-	c := newClusterOf(stores, Config{Level: withOptions}, watchsvc.Options{Mutants: m})
+	c := newClusterOf(stores, Config{}, watchsvc.Options{Mutants: m})
 	w := c.stores[2].watch(mvcc.Key([]byte("a")), 2)
 	c.write(100, 'b')
 	if w.service.segments[0].upstream.filter.filter == nil {
@@ -87,26 +87,9 @@ func TestUnwatchedWritesCostNoPolls(t *testing.T) {
 	}
 }
 
-func TestOlderStoreSendsAllEvents(t *testing.T) {
-	c := newCluster(Config{Level: withOptions}, 0)
-	c.stores[0].unaware, c.stores[1].unaware = true, true
-	first := c.stores[2].watch(mvcc.Key([]byte("a")), past)
-	c.write(100, 'b')
-	c.write(1, 'a')
-	c.run(4 * hop)
-	for _, w := range []*watch{first, c.stores[2].watch(mvcc.Key([]byte("b")), past)} {
-		if err := w.readAll(); err != nil {
-			t.Error(err)
-		}
-	}
-	if n := c.calls[rpcid.WatchHistory]; n > 0 {
-		t.Errorf("%d reads of history, although the window is complete", n)
-	}
-}
-
 func TestForgottenFilterIsSentAgain(t *testing.T) {
 	c, w := filtering(t, 3, watchsvc.Mutants{})
-	c.stores[w.service.Source(nil)-1].service.filters.lru.Purge()
+	c.stores[w.service.sourceOf(nil)-1].service.Server.filters.lru.Purge()
 	c.write(200, 'b')
 	c.polled = traffic{}
 	c.write(200, 'b')
@@ -174,7 +157,7 @@ func TestMergeRevokesFilters(t *testing.T) {
 		}},
 	} {
 		for _, m := range []watchsvc.Mutants{{}, {JoinKeepsFilter: true}} {
-			c := newClusterOf(3, Config{Level: withOptions}, watchsvc.Options{Mutants: m})
+			c := newClusterOf(3, Config{}, watchsvc.Options{Mutants: m})
 			c.split("e")
 			c.stores[2].watch(tc.left, c.Current()+1)
 			right := c.stores[2].watch(mvcc.Key([]byte("f")), c.Current()+1)
@@ -227,7 +210,7 @@ func TestWaitingEndsALazyPoll(t *testing.T) {
 		},
 	} {
 		for _, m := range []Mutants{{}, {StayLazy: true}} {
-			c := newCluster(Config{Level: withOptions, Mutants: m}, 0)
+			c := newCluster(Config{Mutants: m}, 0)
 			c.split("e", 1, 3)
 			w := c.stores[2].watch(mvcc.Span{Start: []byte("d"), End: []byte("f")}, c.Current()+1)
 			c.write(int(3*eagerFor/hop), 'b')
@@ -266,7 +249,7 @@ func lastProgress(t *testing.T, stream *watchsvc.Stream) (rev mvcc.Revision) {
 // An API server requests progress every 100 ms, while twenty writes go to other kinds of objects.
 func TestProgressRequestsCostPollsAndOtherWritesDoNot(t *testing.T) {
 	const requests, writesBetween = 40, 20
-	c := newCluster(Config{Level: withOptions}, 0)
+	c := newCluster(Config{}, 0)
 	w := c.stores[2].watch(mvcc.Span{Start: []byte("a"), End: []byte("b")}, c.Current()+1)
 	c.write(int(3*eagerFor/hop), 'b')
 	lastProgress(t, w.stream) // a watcher gets no progress before it has caught up
@@ -287,7 +270,7 @@ func TestProgressRequestsCostPollsAndOtherWritesDoNot(t *testing.T) {
 
 // A response for all watchers cannot be below an event of one of them, so the quiet region must keep advancing.
 func TestProgressCatchesUpWithAnotherGroupsEvents(t *testing.T) {
-	c := newCluster(Config{Level: withOptions}, 0)
+	c := newCluster(Config{}, 0)
 	c.split("e", 1, 3)
 	w := c.stores[2].watch(mvcc.Span{Start: []byte("a"), End: []byte("b")}, c.Current()+1)
 	err := w.stream.Watch(t.Context(), watchsvc.Request{Span: mvcc.Span{Start: []byte("f"), End: []byte("g")}, Start: c.Current() + 1})
@@ -307,31 +290,34 @@ func TestProgressCatchesUpWithAnotherGroupsEvents(t *testing.T) {
 // A store that has events responds by itself. Replacing its poll would make it send them twice.
 func TestEventsAreSentOnceAndCompressed(t *testing.T) {
 	const writes, valueBytes = 200, 4 << 10
-	sent := map[bool]int{}
-	for _, unaware := range []bool{true, false} {
-		c := newCluster(Config{Level: withOptions}, 0)
-		c.stores[0].unaware, c.stores[1].unaware = unaware, unaware
+	const all = 2 * writes * valueBytes // with previous values
+	for _, compressible := range []bool{false, true} {
+		c := newCluster(Config{}, 0)
+		value, most := bytes.Repeat([]byte("pod "), valueBytes/4), all/10
+		random := rand.NewChaCha8([32]byte{})
 		w := c.stores[2].watch(mvcc.Span{}, 2)
 		for range writes {
 			w.stream.RequestProgress()
-			c.put('a').events[0].Value = bytes.Repeat([]byte("pod "), valueBytes/4)
+			if !compressible {
+				value, most = make([]byte, valueBytes), all*11/10
+				_, _ = random.Read(value) // never fails
+			}
+			c.put('a').events[0].Value = value
 			c.applyAll()
 			c.run(6 * hop)
 			if err := w.readAll(); err != nil {
 				t.Fatal(err)
 			}
 		}
-		sent[unaware] = c.polled.bytes
-	}
-	const all = 2 * writes * valueBytes // with previous values
-	if sent[true] > all*11/10 || sent[false] > all/10 {
-		t.Errorf("%d bytes of values took %d bytes plain, and %d compressed", all, sent[true], sent[false])
+		if c.polled.bytes > most {
+			t.Errorf("compressible=%t: %d bytes of values took %d bytes", compressible, all, c.polled.bytes)
+		}
 	}
 }
 
 func TestSubscribersSharePreviousValues(t *testing.T) {
 	const writes = 50
-	c := newClusterOf(5, Config{Level: withOptions}, watchsvc.Options{})
+	c := newClusterOf(5, Config{}, watchsvc.Options{})
 	c.split("b", 1)
 	var watches []*watch
 	for _, s := range c.stores[2:] {
@@ -357,7 +343,7 @@ func TestSubscribersSharePreviousValues(t *testing.T) {
 }
 
 func TestFewStoresArePolled(t *testing.T) {
-	c := newClusterOf(6, Config{Level: withOptions}, watchsvc.Options{})
+	c := newClusterOf(6, Config{}, watchsvc.Options{})
 	c.split("b", 2, 3, 5)
 	c.split("c", 3, 4, 5)
 	c.split("d", 2, 4, 5)
@@ -375,7 +361,7 @@ func TestFewStoresArePolled(t *testing.T) {
 // A new watcher is told the current revision, and the response to an earlier request must not be below that.
 func TestProgressCatchesUpWithALaterWatcher(t *testing.T) {
 	for name, key := range map[string]string{"of the same keys": "a", "in another region": "f"} {
-		c := newCluster(Config{Level: withOptions}, 0)
+		c := newCluster(Config{}, 0)
 		c.split("e", 1, 3)
 		w := c.stores[2].watch(mvcc.Span{Start: []byte("a"), End: []byte("b")}, c.Current()+1)
 		c.write(int(3*eagerFor/hop), 'b')

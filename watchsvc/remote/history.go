@@ -7,22 +7,37 @@ import (
 	"sort"
 
 	"braid/mvcc"
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
+
+// History reads past events and previous values for the hub, each from the local replica or from another store. It
+// retries while replicas move. It is safe for concurrent use.
+type History struct {
+	cfg      *Config
+	table    routeTable
+	timeouts *timeouts
+	previous *previousValues
+}
+
+// routeTable is what a History needs of the table of spans.
+type routeTable interface {
+	route(key []byte, through mvcc.Revision) route
+	raiseFloor(span mvcc.Span, floor mvcc.Revision)
+	lossCount() uint64
+	lostKeys(since uint64) bool
+}
 
 // pageSharesMax bounds how finely the remote regions of a read divide Config.PageBytes.
 const pageSharesMax = 16
 
 // Events implements watchsvc.History. Each key is read from exactly one replica (W4). In a read of one
 // revision, fn may block without pinning the engine's files and memtables.
-func (s *Service) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+func (h *History) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
 	next := startOf(from) // a retry continues here
-	err := s.retry(ctx, func(losses uint64) error {
-		r := s.newHistoryRead(span, to)
+	err := h.retry(ctx, func(losses uint64) error {
+		r := h.newHistoryRead(span, to)
 		r.buffered = from == to
-		moved := func() bool { return len(r.local) > 0 && s.lostKeys(losses) }
+		moved := func() bool { return len(r.local) > 0 && h.table.lostKeys(losses) }
 		var stop error
 		err := r.run(ctx, next, to, func(v *mvcc.Version) error {
 			if moved() {
@@ -33,7 +48,7 @@ func (s *Service) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.
 			return stop
 		})
 		for _, rt := range r.local {
-			s.raiseFloor(rt.span, rt.local.Applied().Floor)
+			h.table.raiseFloor(rt.span, rt.local.Applied().Floor)
 		}
 		if stop == nil && moved() {
 			return errMoved
@@ -41,21 +56,21 @@ func (s *Service) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.
 		return err
 	})
 	if gaveUp(ctx, err) {
-		return s.unreachableEvents(err, next.Rev, to, span)
+		return h.unreachableEvents(err, next.Rev, to, span)
 	}
 	return err
 }
 
-// Reachable implements watchsvc.HistoryLocator.
-func (s *Service) Reachable(span mvcc.Span, to mvcc.Revision) bool {
-	return !slices.ContainsFunc(s.newHistoryRead(span, to).remote, func(h remoteHistory) bool {
-		return s.pick(h.region, h.first, 0) == 0
+// Reachable implements watchsvc.History.
+func (h *History) Reachable(span mvcc.Span, to mvcc.Revision) bool {
+	return !slices.ContainsFunc(h.newHistoryRead(span, to).remote, func(part remoteHistory) bool {
+		return h.cfg.pick(part.region, part.first, 0) == 0
 	})
 }
 
 // historyRead is one attempt to read a span's history, with fixed routes.
 type historyRead struct {
-	service  *Service
+	history  *History
 	span     mvcc.Span
 	local    []route // by start key
 	remote   []remoteHistory
@@ -69,10 +84,10 @@ type remoteHistory struct {
 	end    mvcc.EventID // fetched up to here
 }
 
-func (s *Service) newHistoryRead(span mvcc.Span, to mvcc.Revision) *historyRead {
-	r := &historyRead{service: s, span: span}
+func (h *History) newHistoryRead(span mvcc.Span, to mvcc.Revision) *historyRead {
+	r := &historyRead{history: h, span: span}
 	for rest := span; !rest.Empty(); {
-		rt := s.route(rest.Start, to)
+		rt := h.table.route(rest.Start, to)
 		if rt.span = rt.span.Intersect(rest); rt.local != nil {
 			r.local = append(r.local, rt)
 		} else {
@@ -91,20 +106,20 @@ func (r *historyRead) run(ctx context.Context, from mvcc.EventID, to mvcc.Revisi
 	for from.Rev <= to {
 		end := startOf(to + 1)
 		for i := range r.remote {
-			h := &r.remote[i]
-			if !from.Before(h.end) {
-				if err := r.fetch(ctx, h, from, to); err != nil {
+			part := &r.remote[i]
+			if !from.Before(part.end) {
+				if err := r.fetch(ctx, part, from, to); err != nil {
 					return err
 				}
 			}
-			if h.end.Before(end) {
-				end = h.end
+			if part.end.Before(end) {
+				end = part.end
 			}
 		}
 		fetched = fetched[:0]
 		for i := range r.remote {
-			for h := &r.remote[i]; len(h.events) > 0 && h.events[0].ID().Before(end); h.events = h.events[1:] {
-				fetched = append(fetched, &h.events[0])
+			for part := &r.remote[i]; len(part.events) > 0 && part.events[0].ID().Before(end); part.events = part.events[1:] {
+				fetched = append(fetched, &part.events[0])
 			}
 		}
 		slices.SortFunc(fetched, byPosition)
@@ -116,16 +131,13 @@ func (r *historyRead) run(ctx context.Context, from mvcc.EventID, to mvcc.Revisi
 	return nil
 }
 
-func (r *historyRead) fetch(ctx context.Context, h *remoteHistory, from mvcc.EventID, to mvcc.Revision) error {
-	s := r.service
-	return s.tryPeers(ctx, &h.route, func(store raftid.StoreID) error {
-		q := pageRequest{region: h.region.ID, from: from.Rev, to: to, span: h.span, bytesMax: s.cfg.PageBytes / min(len(r.remote), pageSharesMax)}
-		if s.hasLevel(pdpb.LevelMembership) {
-			q.partial, q.fromSub = true, from.Sub
-		}
-		p, err := s.fetchPage(ctx, store, rpcid.WatchHistory, &q, from.Rev-1)
+func (r *historyRead) fetch(ctx context.Context, part *remoteHistory, from mvcc.EventID, to mvcc.Revision) error {
+	h := r.history
+	return h.tryPeers(ctx, &part.route, func(store raftid.StoreID) error {
+		q := pageRequest{region: part.region.ID, from: from.Rev, fromSub: from.Sub, to: to, span: part.span, bytesMax: h.cfg.PageBytes / min(len(r.remote), pageSharesMax)}
+		p, err := h.fetchPage(ctx, store, &q)
 		if err == nil {
-			h.events, h.end = slices.DeleteFunc(p.events, func(v mvcc.Version) bool { return v.ID().Before(from) }), p.next()
+			part.events, part.end = p.events, p.next()
 		}
 		return err
 	})
@@ -134,7 +146,7 @@ func (r *historyRead) fetch(ctx context.Context, h *remoteHistory, from mvcc.Eve
 // mergeLocal passes on the fetched events and the local ones of [from, to), in order. The revision
 // index is shared by the whole store, so one walk serves all local routes.
 func (r *historyRead) mergeLocal(ctx context.Context, from, to mvcc.EventID, fetched []*mvcc.Version, fn func(*mvcc.Version) error) (err error) {
-	unfiltered := len(r.remote) == 0 || r.service.cfg.Mutants.UnownedHistory
+	unfiltered := len(r.remote) == 0 || r.history.cfg.Mutants.UnownedHistory
 	if len(r.local) > 0 || unfiltered {
 		err = r.readLocal(ctx, from, to, func(v *mvcc.Version) error {
 			// The engine may hold keys that are read remotely: a replica is arriving or leaving.

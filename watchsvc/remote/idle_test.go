@@ -13,7 +13,7 @@ func TestIdleReplicaServesItsHistory(t *testing.T) {
 	s := newCluster(Config{TrackIdle: func(pdpb.RegionID, uint64) bool { return true }}, 0).stores[0]
 	mark := mvcc.Revision(1)
 	s.service = New(s.service.cfg)
-	s.hub = watchsvc.New(watchsvc.Options{History: s.service, TakeWoken: func() (mvcc.Revision, []uint64) { return mark, nil }})
+	s.hub = watchsvc.New(watchsvc.Options{History: s.service.History, TakeWoken: func() (mvcc.Revision, []uint64) { return mark, nil }})
 	s.service.Bind(s.hub)
 	s.service.Attach(&s.replicas[0].Position, s.replicas[0])
 	defer s.watch(mvcc.Span{}, 2).stream.Close()

@@ -9,13 +9,6 @@ import (
 	"braid/mvcc"
 )
 
-// SeekingEngine is an Engine that can read a part of a revision without walking the rest.
-type SeekingEngine interface {
-	// EventsBetween reads the events in [from, to). It stops early after recordsMax index records, which include
-	// those of other spans, and returns where.
-	EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error)
-}
-
 // pageRecords keeps a page well within readTimeout when other spans have millions of events.
 const pageRecords = 128 << 10
 
@@ -32,32 +25,15 @@ func lastRevision(end mvcc.EventID) mvcc.Revision {
 	return end.Rev - 1
 }
 
-func (s *Service) eventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
-	if e, ok := s.cfg.Engine.(SeekingEngine); ok {
-		return e.EventsBetween(ctx, from, to, span, recordsMax, fn)
-	}
-	return to, s.cfg.Engine.Events(ctx, from.Rev, lastRevision(to), span, func(v *mvcc.Version) error {
-		if v.ID().Before(from) || !v.ID().Before(to) {
-			return nil
-		}
-		return fn(v)
-	})
-}
-
-// readPage copies about budget bytes of the events in [from, to), and returns where it stopped. Unless partial is
-// set, that is the start of a revision.
-func (s *Service) readPage(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, budget int, partial bool) (events []mvcc.Version, end mvcc.EventID, err error) {
-	recordsMax := math.MaxInt
-	if partial {
-		recordsMax = pageRecords
-	}
-	reached, err := s.eventsBetween(ctx, from, to, span, recordsMax, func(v *mvcc.Version) error {
+// readPage copies about budget bytes of the events in [from, to), and returns where it stopped.
+func readPage(ctx context.Context, engine Engine, from, to mvcc.EventID, span mvcc.Span, budget int) (events []mvcc.Version, end mvcc.EventID, err error) {
+	reached, err := engine.EventsBetween(ctx, from, to, span, pageRecords, func(v *mvcc.Version) error {
 		switch n := len(events); {
 		case budget > 0 || n == 0:
 		case events[n-1].Mod != v.Mod:
 			end = startOf(v.Mod)
 			return errPageFull
-		case partial:
+		default:
 			end = v.ID()
 			return errPageFull
 		}
@@ -74,13 +50,13 @@ func (s *Service) readPage(ctx context.Context, from, to mvcc.EventID, span mvcc
 
 // readLocal reads the engine's events in [from, to).
 func (r *historyRead) readLocal(ctx context.Context, from, to mvcc.EventID, fn func(*mvcc.Version) error) error {
-	s := r.service
+	cfg := r.history.cfg
 	if !r.buffered {
-		_, err := s.eventsBetween(ctx, from, to, r.span, math.MaxInt, fn)
+		_, err := cfg.Engine.EventsBetween(ctx, from, to, r.span, math.MaxInt, fn)
 		return err
 	}
 	for from.Before(to) {
-		events, end, err := s.readPage(ctx, from, to, r.span, s.cfg.PageBytes, true)
+		events, end, err := readPage(ctx, cfg.Engine, from, to, r.span, cfg.PageBytes)
 		for i := 0; i < len(events) && err == nil; i++ {
 			err = fn(&events[i])
 		}

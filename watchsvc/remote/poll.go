@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"braid/mvcc"
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/watchsvc"
 )
@@ -42,8 +41,6 @@ type poll struct {
 	behind bool
 	// unproven is set if a segment has not been polled before, or its last poll has shown no leader.
 	unproven bool
-	// hasOptions is set if the cluster understands filters and lazy polls.
-	hasOptions bool
 
 	promptAt time.Duration // 0 unless a prompt is due
 	deadline time.Duration
@@ -131,11 +128,10 @@ func newPoll(s *Service, sub *subscription, current mvcc.Revision) *poll {
 	sub.sent++
 	first := sub.sent % len(sub.segments)
 	p := &poll{
-		request:    pollRequest{wait: pollUrgent, want: current},
-		segments:   slices.Concat(sub.segments[first:], sub.segments[:first]),
-		filters:    make([]*watchsvc.Filter, len(sub.segments)),
-		least:      mvcc.Latest,
-		hasOptions: s.hasLevel(pdpb.LevelMembership),
+		request:  pollRequest{wait: pollUrgent, want: current},
+		segments: slices.Concat(sub.segments[first:], sub.segments[:first]),
+		filters:  make([]*watchsvc.Filter, len(sub.segments)),
+		least:    mvcc.Latest,
 	}
 	for _, g := range p.segments {
 		region, after := s.regionOf(g.span.Start), g.feed.Through()
@@ -159,7 +155,7 @@ func (p *poll) chooseMode(sub *subscription, eager bool) {
 	switch {
 	case !p.behind && !sub.advanced:
 		p.mode, p.request.wait = idlePoll, pollIdle
-	case eager || p.unproven || sub.replaced || !p.hasOptions:
+	case eager || p.unproven || sub.replaced:
 		p.mode = eagerPoll
 	case sub.fed:
 		// A store that has events gets watermarks with them, and need not ask PD.
@@ -171,11 +167,7 @@ func (p *poll) chooseMode(sub *subscription, eager bool) {
 
 // send sends the poll, whose end a later step then finds.
 func (p *poll) send(s *Service, store raftid.StoreID, now time.Duration, send Send) {
-	payload := p.request.append(nil)
-	var err error
-	if p.hasOptions {
-		payload, err = s.addOptions(payload, p, store, now)
-	}
+	payload, err := s.encodePoll(p, store, now)
 	if err != nil {
 		p.cancel, p.done, p.err = func() {}, true, err
 		s.signal()
@@ -195,9 +187,6 @@ func (p *poll) end(s *Service, data []byte, err error) {
 	s.mu.Unlock()
 	s.signal()
 }
-
-// Lazy reports whether a key's region is being polled lazily.
-func (s *Service) Lazy(key []byte) bool { return s.LazyBelow(key, mvcc.Latest) }
 
 // LazyBelow reports whether a key's region is being polled lazily, and has not reached a revision.
 func (s *Service) LazyBelow(key []byte, rev mvcc.Revision) bool {

@@ -101,7 +101,7 @@ func (c *previousValues) get(key []byte, at mvcc.Revision) *remotepb.Version {
 
 // previousOf returns the previous values of a response's events in some regions, as far as they fit. Those that it
 // reads are cached for the other subscribers.
-func (s *Service) previousOf(updates []update, regions []uint64) (values []*remotepb.Previous) {
+func (s *Server) previousOf(updates []update, regions []uint64) (values []*remotepb.Previous) {
 	budget := s.cfg.PageBytes
 	for i := range updates {
 		if _, wanted := slices.BinarySearch(regions, uint64(updates[i].region)); wanted && len(updates[i].events) > 0 {
@@ -112,7 +112,7 @@ func (s *Service) previousOf(updates []update, regions []uint64) (values []*remo
 }
 
 // appendPrevious appends the previous values of one update, and returns what is left of the budget.
-func (s *Service) appendPrevious(values []*remotepb.Previous, u *update, budget int) ([]*remotepb.Previous, int) {
+func (s *Server) appendPrevious(values []*remotepb.Previous, u *update, budget int) ([]*remotepb.Previous, int) {
 	reading := &s.previous.reading[uint64(u.region)%previousReaders]
 	reading.Lock()
 	defer reading.Unlock()

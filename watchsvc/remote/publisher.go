@@ -8,8 +8,6 @@ import (
 
 	"braid/mvcc"
 	"braid/region/regionpb"
-	"braid/watchsvc"
-	"braid/watchsvc/internal/keyset"
 )
 
 const (
@@ -42,9 +40,9 @@ type pendingPoll struct {
 	updates []update
 }
 
-// ServePoll handles rpcid.WatchPoll. It does not block: Step replies once there is something to report, or
+// ServePoll handles rpcid.WatchPoll. It does not block: Service.Step replies once there is something to report, or
 // the request's wait is over.
-func (s *Service) ServePoll(ctx context.Context, payload []byte, reply func([]byte, error)) {
+func (s *Server) ServePoll(ctx context.Context, payload []byte, reply func([]byte, error)) {
 	req, options, err := decodePoll(payload, &s.filters)
 	if err == nil {
 		p := &pendingPoll{pollRequest: req, pollOptions: options, ctx: ctx, reply: reply, updates: make([]update, len(req.regions))}
@@ -57,8 +55,10 @@ func (s *Service) ServePoll(ctx context.Context, payload []byte, reply func([]by
 		reply(nil, err)
 		return
 	}
-	s.signal()
+	s.table.signal()
 }
+
+func (s *Server) hasPolls() bool { return s.polls.count.Load() > 0 }
 
 func (q *pendingPolls) add(p *pendingPoll) error {
 	q.mu.Lock()
@@ -95,7 +95,7 @@ func (q *pendingPolls) close() {
 }
 
 // publish answers the polls that need not wait any longer.
-func (s *Service) publish(now time.Duration) (next time.Duration) {
+func (s *Server) publish(now time.Duration) (next time.Duration) {
 	q := &s.polls
 	for _, p := range q.take() {
 		p.deadline = now + p.wait
@@ -121,7 +121,7 @@ func (s *Service) publish(now time.Duration) (next time.Duration) {
 }
 
 // respond sends a response whose events have a size.
-func (s *Service) respond(p *pendingPoll, size int) {
+func (s *Server) respond(p *pendingPoll, size int) {
 	send := func() { p.reply(encodeResponse(p.updates, s.previousOf(p.updates, p.previous), &p.pollOptions)) }
 	if size >= offloadBytes || size > 0 && len(p.previous) > 0 {
 		s.polls.count.Add(1) // or retries would pile up responses behind a stalled read
@@ -135,10 +135,10 @@ func (s *Service) respond(p *pendingPoll, size int) {
 }
 
 // collect brings a poll's response up to date. It returns the size of its events, and whether it should be sent.
-func (s *Service) collect(p *pendingPoll) (size int, due bool) {
+func (s *Server) collect(p *pendingPoll) (size int, due bool) {
 	for i, c := range p.regions {
 		u := &p.updates[i]
-		s.extend(u, c.epoch, p.filters[i], s.cfg.PageBytes-size)
+		s.table.extend(u, c.epoch, p.filters[i], s.cfg.PageBytes-size)
 		for j := range u.events {
 			size += wireSize(&u.events[j])
 		}
@@ -147,39 +147,6 @@ func (s *Service) collect(p *pendingPoll) (size int, due bool) {
 		due = due || u.status != statusOK || len(u.events) > 0 || advanced
 	}
 	return size, due
-}
-
-// extend continues an update that has no events yet. With nil keys, it takes those of all keys.
-func (s *Service) extend(u *update, epoch uint64, keys keyset.Set, budget int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	r := s.replicas[u.region]
-	if r == nil {
-		u.status = statusAbsent
-		return
-	}
-	// The table hears of a split before the replica shows its new epoch.
-	pos := r.Applied()
-	if pos.Descriptor.Epoch > epoch || !r.span.Covers(pos.Descriptor.Span) {
-		u.status = statusStale
-		return
-	}
-	u.hasLeader, u.floor = r.hasLeader(), pos.Floor
-	if budget <= 0 {
-		return
-	}
-	x := watchsvc.Excerpt{Through: r.resolvedThrough(), Gap: true}
-	if segments := s.joinLocal(r); len(segments) == 1 {
-		x = segments[0].feed.Excerpt(u.through, keys, pollRevisions, budget)
-	}
-	if x.Through <= u.through {
-		return
-	}
-	u.events, u.through = x.Events, x.Through
-	u.skipped += x.Skipped
-	if x.Gap {
-		u.status = statusGap
-	}
 }
 
 // wireSize estimates an event's encoded size.

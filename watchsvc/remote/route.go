@@ -10,6 +10,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/watchsvc"
 )
@@ -38,33 +39,18 @@ type route struct {
 	first  raftid.StoreID   // to try
 }
 
-// route returns the route for reading key through a revision, with the whole span that it serves.
-func (s *Service) route(key []byte, through mvcc.Revision) route {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	g := s.segments[s.find(key)]
-	if r := g.holder; r != nil && (r.resolved.load() >= through || s.heldThrough(r) >= through) {
-		return route{span: g.span, local: r}
-	}
-	rt := route{span: g.span, region: s.regionOf(key), first: g.upstream.store}
-	if rt.region != nil {
-		rt.span = rt.span.Intersect(rt.region.Span)
-	}
-	return rt
-}
-
 // retry repeats a read, which must find its routes anew, while replicas move or are unavailable.
 // The read passes its argument to lostKeys.
-func (s *Service) retry(ctx context.Context, read func(losses uint64) error) error {
-	deadline := s.cfg.Clock.Now() + s.timeouts.scaled(readPatience)
+func (h *History) retry(ctx context.Context, read func(losses uint64) error) error {
+	deadline := h.cfg.Clock.Now() + h.timeouts.scaled(readPatience)
 	for {
-		switch err := read(s.losses.Load()); {
+		switch err := read(h.table.lossCount()); {
 		case errors.Is(err, errMoved):
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-		case errors.Is(err, errUnavailable) && s.cfg.Clock.Now() < deadline && !watchsvc.IsBrief(ctx):
-			if err := s.cfg.Clock.Sleep(ctx, readRetry); err != nil {
+		case errors.Is(err, errUnavailable) && h.cfg.Clock.Now() < deadline && !watchsvc.IsBrief(ctx):
+			if err := h.cfg.Clock.Sleep(ctx, readRetry); err != nil {
 				return err
 			}
 		default:
@@ -75,10 +61,10 @@ func (s *Service) retry(ctx context.Context, read func(losses uint64) error) err
 
 // tryPeers calls read with each live peer of a remote route until one serves it. Peers whose last call timed out
 // come last. A brief read skips them, and ends at its first timeout.
-func (s *Service) tryPeers(ctx context.Context, rt *route, read func(raftid.StoreID) error) error {
+func (h *History) tryPeers(ctx context.Context, rt *route, read func(raftid.StoreID) error) error {
 	var stores, silent []raftid.StoreID
-	for store := s.pick(rt.region, rt.first, 0); store != 0 && !slices.Contains(stores, store) && !slices.Contains(silent, store); store = s.pick(rt.region, store, 1) {
-		if s.timeouts.isSilent(store) {
+	for store := h.cfg.pick(rt.region, rt.first, 0); store != 0 && !slices.Contains(stores, store) && !slices.Contains(silent, store); store = h.cfg.pick(rt.region, store, 1) {
+		if h.timeouts.isSilent(store) {
 			silent = append(silent, store)
 		} else {
 			stores = append(stores, store)
@@ -94,7 +80,7 @@ func (s *Service) tryPeers(ctx context.Context, rt *route, read func(raftid.Stor
 			rt.first = store
 			return err
 		}
-		if brief && s.timeouts.isSilent(store) {
+		if brief && h.timeouts.isSilent(store) {
 			break
 		}
 	}
@@ -102,17 +88,17 @@ func (s *Service) tryPeers(ctx context.Context, rt *route, read func(raftid.Stor
 	return fmt.Errorf("%w: failed to read the history of %v: %v", errUnavailable, rt.span, err)
 }
 
-// fetchPage requests a page whose events lie above after. The page covers at least one position.
-func (s *Service) fetchPage(ctx context.Context, store raftid.StoreID, method uint8, q *pageRequest, after mvcc.Revision) (*page, error) {
-	data, err := s.callStore(ctx, store, method, q.append(nil))
+// fetchPage requests a page, which covers at least one position.
+func (h *History) fetchPage(ctx context.Context, store raftid.StoreID, q *pageRequest) (*page, error) {
+	data, err := h.callStore(ctx, store, rpcid.WatchHistory, q.append(nil))
 	if err != nil {
 		return nil, err
 	}
-	p, err := decodePage(data, after)
+	p, err := decodePage(data, q.from-1)
 	if err != nil {
 		return nil, err
 	}
-	s.raiseFloor(q.span, p.floor)
+	h.table.raiseFloor(q.span, p.floor)
 	switch {
 	case p.status == statusCompacted:
 		return nil, errCompacted

@@ -13,7 +13,7 @@ import (
 func (s *Service) Run(ctx context.Context) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	s.offload = calls.Go
+	s.Server.offload = calls.Go
 	send := func(to raftid.StoreID, payload []byte, done func([]byte, error)) func() {
 		ctx, cancel := context.WithCancel(ctx)
 		calls.Go(func() {
@@ -27,7 +27,7 @@ func (s *Service) Run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
-			s.polls.close()
+			s.Server.polls.close()
 			return
 		case <-s.wake:
 		case <-timer.C:

@@ -9,52 +9,55 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/rpcid"
+	"braid/watchsvc/internal/keyset"
 	"braid/watchsvc/remote/remotepb"
 )
 
+// Server answers the polls, history reads and lookups of other stores from the local replicas. It is safe for
+// concurrent use.
+type Server struct {
+	cfg      *Config
+	table    replicaTable
+	polls    pendingPolls
+	filters  filterCache
+	previous *previousValues
+	// offload runs work that would delay other polls. Service.Run makes it start a goroutine.
+	offload func(func())
+}
+
+// replicaTable is what a Server needs of the table of spans.
+type replicaTable interface {
+	holding(id pdpb.RegionID) holding
+	extend(u *update, epoch uint64, keys keyset.Set, budget int)
+	// signal asks for a Step.
+	signal()
+}
+
 // ReadMethods returns the methods that ServeRead handles.
-func ReadMethods() []uint8 { return []uint8{rpcid.WatchHistory, rpcid.WatchGet, rpcid.WatchLookup} }
+func ReadMethods() []uint8 { return []uint8{rpcid.WatchHistory, rpcid.WatchLookup} }
 
 // ServeRead answers another store's read of history or previous values. It reads the engine on the
 // caller's goroutine.
-func (s *Service) ServeRead(ctx context.Context, method uint8, payload []byte) ([]byte, error) {
+func (s *Server) ServeRead(ctx context.Context, method uint8, payload []byte) ([]byte, error) {
 	switch method {
 	case rpcid.WatchHistory:
-		return s.servePage(ctx, payload, s.readEvents)
-	case rpcid.WatchGet:
-		return s.servePage(ctx, payload, s.readVersion)
+		return s.servePage(ctx, payload)
 	case rpcid.WatchLookup:
 		return s.serveLookup(payload)
 	}
 	return nil, fmt.Errorf("watch: unknown method %d", method)
 }
 
-// holding is what a local replica held at one moment.
-type holding struct {
-	replica *replica // nil if there is none
-	span    mvcc.Span
-	through mvcc.Revision
-}
-
-func (s *Service) holding(id pdpb.RegionID) holding {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r := s.replicas[id]; r != nil {
-		return holding{r, r.span, s.heldThrough(r)}
-	}
-	return holding{}
-}
-
 // recheck follows a read. Ownership ends before a discard (X4) and the GC threshold rises
 // before versions are removed (C1), so only their later values vouch for what was read. The reader's hub
 // applies the compaction revision, which current watchers outlast (W5).
-func (s *Service) recheck(h holding) (floor mvcc.Revision, owned bool) {
-	now := s.holding(h.replica.id)
+func (s *Server) recheck(h holding) (floor mvcc.Revision, owned bool) {
+	now := s.table.holding(h.replica.id)
 	owned = now.replica == h.replica && now.span.Covers(h.span) || s.cfg.Mutants.NoOwnershipCheck
 	return h.replica.Applied().Floor, owned
 }
 
-func (s *Service) servePage(ctx context.Context, payload []byte, read func(context.Context, *pageRequest) (*page, error)) ([]byte, error) {
+func (s *Server) servePage(ctx context.Context, payload []byte) ([]byte, error) {
 	q, err := decodePageRequest(payload)
 	if err != nil {
 		return nil, err
@@ -62,7 +65,7 @@ func (s *Service) servePage(ctx context.Context, payload []byte, read func(conte
 	empty := func(st status, floor mvcc.Revision) ([]byte, error) {
 		return (&page{status: st, floor: floor, end: q.from - 1}).append(nil), nil
 	}
-	h := s.holding(q.region)
+	h := s.table.holding(q.region)
 	switch q.to = min(q.to, h.through); {
 	case h.replica == nil:
 		return empty(statusAbsent, 0)
@@ -71,7 +74,7 @@ func (s *Service) servePage(ctx context.Context, payload []byte, read func(conte
 	case q.to < q.from:
 		return empty(statusOK, 0)
 	}
-	p, err := read(ctx, q)
+	p, err := s.readEvents(ctx, q)
 	floor, owned := s.recheck(h)
 	switch {
 	case !owned:
@@ -85,22 +88,13 @@ func (s *Service) servePage(ctx context.Context, payload []byte, read func(conte
 	return p.append(nil), nil
 }
 
-func (s *Service) readEvents(ctx context.Context, q *pageRequest) (*page, error) {
+func (s *Server) readEvents(ctx context.Context, q *pageRequest) (*page, error) {
 	from := mvcc.EventID{Rev: q.from, Sub: q.fromSub}
-	events, end, err := s.readPage(ctx, from, startOf(q.to+1), q.span, min(q.bytesMax, s.cfg.PageBytes), q.partial)
+	events, end, err := readPage(ctx, s.cfg.Engine, from, startOf(q.to+1), q.span, min(q.bytesMax, s.cfg.PageBytes))
 	return &page{events: events, end: lastRevision(end), endSub: end.Sub}, err
 }
 
-func (s *Service) readVersion(_ context.Context, q *pageRequest) (*page, error) {
-	p := &page{end: q.to}
-	v, found, err := s.cfg.Engine.Get(q.span.Start, q.to)
-	if found {
-		p.events = []mvcc.Version{v}
-	}
-	return p, err
-}
-
-func (s *Service) serveLookup(payload []byte) ([]byte, error) {
+func (s *Server) serveLookup(payload []byte) ([]byte, error) {
 	var req remotepb.LookupRequest
 	if err := proto.Unmarshal(payload, &req); err != nil {
 		return nil, err
@@ -112,9 +106,9 @@ func (s *Service) serveLookup(payload []byte) ([]byte, error) {
 	return proto.Marshal(resp)
 }
 
-func (s *Service) lookUp(req *remotepb.LookupRequest, budget int) (*remotepb.LookupResponse, error) {
+func (s *Server) lookUp(req *remotepb.LookupRequest, budget int) (*remotepb.LookupResponse, error) {
 	resp := &remotepb.LookupResponse{}
-	h := s.holding(pdpb.RegionID(req.Region))
+	h := s.table.holding(pdpb.RegionID(req.Region))
 	if h.replica == nil {
 		return resp, nil
 	}

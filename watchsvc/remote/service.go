@@ -4,17 +4,25 @@
 // another store. The hub's cursor belongs to the span, so replacing the source neither loses nor
 // repeats an event (W4). History and previous values are read through the same table.
 //
+// A Service keeps the table and feeds the hub:
+//
 //	table.go       spans, and the arrival and departure of local replicas
 //	subscriber.go  polls other stores for watched spans
 //	poll.go        decides what a poll waits for
 //	sources.go     chooses the stores to poll
 //	filter.go      limits polls to the watched keys
 //	envelope.go    encodes a poll's options, and compresses responses
-//	publisher.go   answers their polls
+//
+// Its History reads the past for the hub:
+//
 //	history.go     merges past events of local and remote replicas
 //	lookup.go      reads previous values
+//
+// Its Server answers other stores:
+//
+//	publisher.go   their polls
 //	previous.go    sends previous values with the events
-//	serve.go       answers other stores' history reads and lookups
+//	serve.go       their history reads and lookups
 //
 // Only run.go starts goroutines or reads the clock. The simulator calls Step in place of Run and
 // supplies its own Network and Clock.
@@ -22,7 +30,6 @@ package remote
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -56,20 +63,18 @@ type Network interface {
 	Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error)
 }
 
-// ErrRefused is wrapped by Network.Call when the store did not run the request, as when its
-// release lacks the method.
-var ErrRefused = errors.New("watch: request refused")
-
 // Clock is monotonic time from any origin.
 type Clock interface {
 	Now() time.Duration
 	Sleep(ctx context.Context, d time.Duration) error
 }
 
-// Engine is the part of mvcc.Reader that watches use.
+// Engine is the part of the store's state engine that watches read.
 type Engine interface {
 	Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error)
-	Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error
+	// EventsBetween reads the events in [from, to). It stops early after recordsMax index records, which include
+	// those of other spans, and returns where.
+	EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error)
 }
 
 // Config configures a Service.
@@ -80,11 +85,9 @@ type Config struct {
 	Engine  Engine
 	Clock   Clock       // default: the system's
 	Logger  *zap.Logger // optional
-	// Level returns the cluster version, which decides what peers understand. Default: the first.
-	Level func() pdpb.Level
 	// TrackIdle is that of the order.Client whose TakeWoken the hub has. Without it, the hub polls every replica.
 	TrackIdle func(id pdpb.RegionID, applied uint64) bool
-	// PageBytes bounds a message, except that a revision is never divided. Default 1 MiB.
+	// PageBytes bounds a message, except that a poll never divides a revision. Default 1 MiB.
 	PageBytes int
 	// FilterEvents is how many events of a remote region, beyond one for each watcher, pay for making a filter. Default 32.
 	FilterEvents int
@@ -106,12 +109,15 @@ type Mutants struct {
 	FailedPollIsLeaderless bool // K15: a poll that fails means that its regions have no leader
 }
 
-// Service feeds a store's hub and is its watchsvc.History. Except for Step, its methods may be
-// called from any goroutine.
+// Service feeds a store's hub. Except for Step, its methods may be called from any goroutine.
 type Service struct {
+	History *History
+	Server  *Server
+
 	cfg      Config
 	wake     chan struct{}
 	timeouts *timeouts
+	previous previousValues
 
 	hub *watchsvc.Hub // set by Bind
 
@@ -130,12 +136,6 @@ type Service struct {
 	stale      atomic.Bool   // wanted, the watched remote segments, must be rebuilt
 	subscribed atomic.Bool   // wanted is not empty
 	losses     atomic.Uint64 // how often a local replica gave up keys (X4)
-
-	polls    pendingPolls
-	filters  filterCache
-	previous previousValues
-	// offload runs work that would delay other polls. Run makes it start a goroutine.
-	offload func(func())
 }
 
 // New returns a service. Bind must be called before any other method.
@@ -152,10 +152,10 @@ func New(cfg Config) *Service {
 	if cfg.FilterEvents <= 0 {
 		cfg.FilterEvents = 32
 	}
-	return &Service{
-		cfg: cfg, timeouts: newTimeouts(cfg.ElectionTimeout), wake: make(chan struct{}, 1), replicas: map[pdpb.RegionID]*replica{},
-		offload: func(work func()) { work() },
-	}
+	s := &Service{cfg: cfg, timeouts: newTimeouts(cfg.ElectionTimeout), wake: make(chan struct{}, 1), replicas: map[pdpb.RegionID]*replica{}}
+	s.History = &History{cfg: &s.cfg, table: s, timeouts: s.timeouts, previous: &s.previous}
+	s.Server = &Server{cfg: &s.cfg, table: s, previous: &s.previous, offload: func(work func()) { work() }}
+	return s
 }
 
 // Bind makes the service the only feeder of a new hub.
@@ -171,7 +171,7 @@ func (s *Service) DirectoryChanged() { s.signal() }
 
 // OrderAdvanced reports that Order.Mark or Order.Current may have risen. It does not block.
 func (s *Service) OrderAdvanced() {
-	if s.subscribed.Load() || s.polls.count.Load() > 0 {
+	if s.subscribed.Load() || s.Server.hasPolls() {
 		s.signal()
 	}
 }
@@ -179,14 +179,9 @@ func (s *Service) OrderAdvanced() {
 // ReplicaAdvanced reports that a local replica is resolved beyond what it has fed. It does not block.
 func (s *Service) ReplicaAdvanced() {
 	s.hub.Poke()
-	if s.polls.count.Load() > 0 {
+	if s.Server.hasPolls() {
 		s.signal()
 	}
-}
-
-// hasLevel reports whether the cluster has reached a version.
-func (s *Service) hasLevel(level pdpb.Level) bool {
-	return s.cfg.Level != nil && s.cfg.Level() >= level
 }
 
 // Wake signals that Step has work.
@@ -206,7 +201,7 @@ type Send func(to raftid.StoreID, payload []byte, done func([]byte, error)) (can
 // Step sends and answers the polls that are due. It returns the time at which it must be called
 // again unless Wake signals earlier. One goroutine at a time may call it.
 func (s *Service) Step(now time.Duration, send Send) (next time.Duration) {
-	return min(s.subscribe(now, send), s.publish(now))
+	return min(s.subscribe(now, send), s.Server.publish(now))
 }
 
 // idleStep is the time to the next Step when nothing is pending.

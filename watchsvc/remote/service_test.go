@@ -21,11 +21,7 @@ import (
 func churn(seed uint64, mutants Mutants, hubMutants watchsvc.Mutants) error {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	cfg := Config{PageBytes: 200, FilterEvents: 1, Mutants: mutants}
-	if seed%4 > 0 {
-		cfg.Level = withOptions
-	}
 	c := newClusterOf(3, cfg, watchsvc.Options{WindowBytes: 1 << (10 + rng.IntN(8)), Mutants: hubMutants})
-	c.stores[1].unaware = seed%4 == 1
 	anyKey := func() []byte { return []byte{keys[rng.IntN(len(keys))]} }
 	recent := func() mvcc.Revision { return max(1, c.Current()-mvcc.Revision(rng.IntN(12))) }
 	remove := func(s *store) {
@@ -101,8 +97,6 @@ func churn(seed uint64, mutants Mutants, hubMutants watchsvc.Mutants) error {
 	return nil
 }
 
-func withOptions() pdpb.Level { return pdpb.LevelMembership }
-
 const churnSeeds = 200
 
 func TestSourcesChange(t *testing.T) {
@@ -131,7 +125,7 @@ func watchRemotely() (w *watch, source, spare *store) {
 	c := newCluster(Config{}, 0)
 	w = c.stores[2].watch(mvcc.Span{}, 1)
 	c.run(time.Second)
-	id := w.service.Source(nil)
+	id := w.service.sourceOf(nil)
 	return w, c.stores[id-1], c.stores[2-id]
 }
 
@@ -141,7 +135,7 @@ func (w *watch) expect(t *testing.T, within time.Duration, source *store) {
 	if err := w.readAll(); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := w.service.Source(nil), source.service.cfg.Self; got != want {
+	if got, want := w.service.sourceOf(nil), source.service.cfg.Self; got != want {
 		t.Fatalf("the source is store %v, want %v", got, want)
 	}
 }
@@ -221,36 +215,31 @@ func TestNewReplicaTakesOverAfterCatchingUp(t *testing.T) {
 
 func TestPreviousValues(t *testing.T) {
 	const count, floor = 200, 50
-	for released, want := range map[bool]map[uint8]int{
-		false: {rpcid.WatchLookup: 1},
-		true:  {rpcid.WatchLookup: 1, rpcid.WatchGet: count},
-	} {
-		w, source, _ := watchRemotely()
-		var lookups []watchsvc.Lookup
-		for i := range count {
-			v := w.put(keys[i%len(keys)]).events[0]
-			lookups = append(lookups, watchsvc.Lookup{Key: v.Key, At: v.Mod})
+	w, source, _ := watchRemotely()
+	var lookups []watchsvc.Lookup
+	for i := range count {
+		v := w.put(keys[i%len(keys)]).events[0]
+		lookups = append(lookups, watchsvc.Lookup{Key: v.Key, At: v.Mod})
+	}
+	source.catchUp()
+	source.replicas[0].Floor = floor
+	if err := w.hub.Lookup(t.Context(), lookups); err != nil {
+		t.Fatal(err)
+	}
+	for _, l := range lookups {
+		if l.Found != (l.At >= floor) || l.Found && l.Version.Mod != l.At {
+			t.Fatalf("lookup %v with floor %d", l, floor)
 		}
-		source.catchUp()
-		source.released, source.replicas[0].Floor = released, floor
-		if err := w.hub.Lookup(t.Context(), lookups); err != nil {
-			t.Fatal(err)
-		}
-		for _, l := range lookups {
-			if l.Found != (l.At >= floor) || l.Found && l.Version.Mod != l.At {
-				t.Fatalf("released=%v: lookup %v with floor %d", released, l, floor)
-			}
-		}
-		if !maps.Equal(w.calls, want) {
-			t.Errorf("released=%v: calls by method are %v, want %v", released, w.calls, want)
-		}
+	}
+	if want := (map[uint8]int{rpcid.WatchLookup: 1}); !maps.Equal(w.calls, want) {
+		t.Errorf("calls by method are %v, want %v", w.calls, want)
 	}
 }
 
 func TestHistoryUnavailable(t *testing.T) {
 	w, _, _ := watchRemotely()
 	w.put('a') // no replica applies it
-	if _, _, err := w.service.Get(t.Context(), []byte("a"), 2); !errors.Is(err, errUnavailable) {
+	if err := w.service.History.GetAll(t.Context(), []watchsvc.Lookup{{Key: []byte("a"), At: 2}}); !errors.Is(err, errUnavailable) {
 		t.Fatalf("got %v, want %v", err, errUnavailable)
 	}
 }
@@ -261,7 +250,7 @@ func TestPollsAreBoundedAndAnswered(t *testing.T) {
 	answered, refused := 0, 0
 	for range 2 {
 		for range pollsMax + 1 {
-			c.stores[0].service.ServePoll(t.Context(), req.append(nil), func(_ []byte, err error) {
+			c.stores[0].service.Server.ServePoll(t.Context(), req.append(nil), func(_ []byte, err error) {
 				if err == nil {
 					answered++
 				} else if errors.Is(err, regionpb.ErrorOf(regionpb.TooManyRequests)) {

@@ -31,7 +31,7 @@ func (n *silentNetwork) Sleep(ctx context.Context, d time.Duration) error {
 
 func (n *silentNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error) {
 	if n.healed.Load() {
-		return n.stores[to-1].service.ServeRead(ctx, method, payload)
+		return n.stores[to-1].service.Server.ServeRead(ctx, method, payload)
 	}
 	_ = n.Sleep(ctx, timeout) // the call fails either way
 	return nil, context.DeadlineExceeded
@@ -41,6 +41,12 @@ type idleSource struct{}
 
 func (idleSource) CompleteThrough() mvcc.Revision { return 2 }
 func (idleSource) Floor() mvcc.Revision           { return 0 }
+func (idleSource) Collected() mvcc.Revision       { return 0 }
+func (idleSource) TrackIdle() (uint64, bool)      { return 0, false }
+func (idleSource) Remote() bool                   { return false }
+func (idleSource) Awaited()                       {}
+func (idleSource) AwaitedThrough(mvcc.Revision)   {}
+func (idleSource) FilterRevoked()                 {}
 func (idleSource) Led() bool                      { return true }
 func (idleSource) Watched(bool)                   {}
 
@@ -55,7 +61,7 @@ func watchSilent(t *testing.T, keys ...string) (*watchsvc.Stream, *watchsvc.Feed
 	c.run(time.Second)
 	n, service := &silentNetwork{cluster: c, began: time.Now()}, c.stores[2].service
 	service.cfg.Network, service.cfg.Clock = n, n
-	hub := watchsvc.NewHub(watchsvc.Options{History: service})
+	hub := watchsvc.NewHub(watchsvc.Options{History: service.History})
 	t.Cleanup(hub.Close)
 	hub.Attach(mvcc.Span{End: []byte("b")}, 2, idleSource{})
 	feed := hub.Attach(mvcc.Span{Start: []byte("b")}, 2, idleSource{})

@@ -9,18 +9,18 @@ import (
 
 // pick returns a live remote voter of a region, or 0. The search begins skip places after the
 // store from. If from is not a peer, it begins at a place that spreads subscribers over the peers.
-func (s *Service) pick(d *pdpb.Descriptor, from raftid.StoreID, skip int) raftid.StoreID {
+func (c *Config) pick(d *pdpb.Descriptor, from raftid.StoreID, skip int) raftid.StoreID {
 	if d == nil || len(d.Peers) == 0 {
 		return 0
 	}
 	first := slices.IndexFunc(d.Peers, func(p pdpb.Peer) bool { return p.Store == from })
 	if first < 0 {
-		first = int((uint64(s.cfg.Self) + uint64(d.ID)) % uint64(len(d.Peers)))
+		first = int((uint64(c.Self) + uint64(d.ID)) % uint64(len(d.Peers)))
 	}
 	for i := range d.Peers {
 		// A learner is either still catching up or about to be removed.
 		p := d.Peers[(first+skip+i)%len(d.Peers)]
-		if p.Store != s.cfg.Self && p.Role != pdpb.Learner && s.cfg.Network.Alive(p.Store) {
+		if p.Store != c.Self && p.Role != pdpb.Learner && c.Network.Alive(p.Store) {
 			return p.Store
 		}
 	}
@@ -40,7 +40,7 @@ type sourceChoice struct {
 // and not unfit.
 func (c *sourceChoice) sourceOf(d *pdpb.Descriptor, current raftid.StoreID) raftid.StoreID {
 	s := c.service
-	first := s.pick(d, current, 0)
+	first := s.cfg.pick(d, current, 0)
 	if first == 0 || first == current && !c.unfit(first) {
 		return first
 	}
@@ -49,7 +49,7 @@ func (c *sourceChoice) sourceOf(d *pdpb.Descriptor, current raftid.StoreID) raft
 	}
 	best, store := first, first
 	for range len(d.Peers) - 1 {
-		store = s.pick(d, store, 1)
+		store = s.cfg.pick(d, store, 1)
 		if store != 0 && c.better(store, best) {
 			best = store
 		}

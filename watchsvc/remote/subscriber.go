@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"braid/mvcc"
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/watchsvc"
 )
@@ -74,7 +73,7 @@ func (s *Service) takeResponses(now time.Duration) (due []*segment) {
 		}
 	}
 	for _, g := range s.wanted {
-		if g.upstream.filter.due(s.cfg.FilterEvents) && s.hasLevel(pdpb.LevelMembership) {
+		if g.upstream.filter.due(s.cfg.FilterEvents) {
 			due = append(due, g)
 		}
 	}
@@ -256,6 +255,6 @@ func (s *Service) replaceFailed(g *segment, now time.Duration) {
 
 // failOver moves a segment to the next live peer (W2).
 func (s *Service) failOver(g *segment) {
-	g.upstream.store = s.pick(s.regionOf(g.span.Start), g.upstream.store, 1)
+	g.upstream.store = s.cfg.pick(s.regionOf(g.span.Start), g.upstream.store, 1)
 	g.upstream.goal = 0
 }

@@ -87,7 +87,7 @@ func (g *segment) CompleteThrough() mvcc.Revision {
 	return 0
 }
 
-// TrackIdle implements watchsvc.IdleSource. A later change of the source goes through the feed.
+// TrackIdle implements watchsvc.Source. A later change of the source goes through the feed.
 func (g *segment) TrackIdle() (region uint64, ok bool) {
 	r, track := g.source.Load(), g.service.cfg.TrackIdle
 	if r == nil || track == nil {
@@ -101,7 +101,7 @@ func (g *segment) Floor() mvcc.Revision {
 	return max(g.service.cfg.Order.Mark().Floor, g.Collected())
 }
 
-// Collected implements watchsvc.CollectedSource.
+// Collected implements watchsvc.Source.
 func (g *segment) Collected() mvcc.Revision {
 	floor := g.floor.load()
 	if r := g.source.Load(); r != nil {
@@ -118,7 +118,7 @@ func (g *segment) Led() bool {
 	return !g.leaderless.Load()
 }
 
-// Remote implements watchsvc.RemoteSource.
+// Remote implements watchsvc.Source.
 func (g *segment) Remote() bool { return g.source.Load() == nil }
 
 // Watched implements watchsvc.Source.
@@ -129,14 +129,14 @@ func (g *segment) Watched(on bool) {
 	}
 }
 
-// Awaited implements watchsvc.PolledSource.
+// Awaited implements watchsvc.Source.
 func (g *segment) Awaited() {
 	if g.Remote() && !g.awaited.Swap(true) {
 		g.service.signal()
 	}
 }
 
-// AwaitedThrough implements watchsvc.OnceAwaitedSource.
+// AwaitedThrough implements watchsvc.Source.
 func (g *segment) AwaitedThrough(rev mvcc.Revision) {
 	if g.Remote() && rev > g.needed.load() {
 		g.needed.raise(rev)
@@ -144,7 +144,7 @@ func (g *segment) AwaitedThrough(rev mvcc.Revision) {
 	}
 }
 
-// FilterRevoked implements watchsvc.PolledSource.
+// FilterRevoked implements watchsvc.Source.
 func (g *segment) FilterRevoked() { g.service.signal() }
 
 // setSource replaces the source and keeps the cursor (W4).
@@ -263,7 +263,7 @@ func (s *Service) Feed(id pdpb.RegionID, events []mvcc.Version, through mvcc.Rev
 	if len(segments) > 1 {
 		s.joinLocal(r)
 	}
-	if s.polls.count.Load() > 0 {
+	if s.Server.hasPolls() {
 		s.signal()
 	}
 }
@@ -276,17 +276,6 @@ func (s *Service) RecentKeys(dst [][]byte, id pdpb.RegionID, limit int) [][]byte
 		return s.segments[s.find(r.span.Start)].feed.RecentKeys(dst, limit)
 	}
 	return dst
-}
-
-// Source returns the store whose replica feeds watches of a key, or 0 if none has been chosen.
-func (s *Service) Source(key []byte) raftid.StoreID {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	g := s.segments[s.find(key)]
-	if g.source.Load() != nil {
-		return s.cfg.Self
-	}
-	return g.upstream.store
 }
 
 // find returns the index of the segment that contains key.
@@ -350,21 +339,6 @@ func (s *Service) regionOf(key []byte) *pdpb.Descriptor {
 		return nil
 	}
 	return &s.regions[i-1]
-}
-
-// raiseFloor records the GC threshold of a replica that was read, for the hub to check (C1).
-func (s *Service) raiseFloor(span mvcc.Span, floor mvcc.Revision) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, g := range s.overlapping(span) {
-		g.floor.raise(floor)
-	}
-}
-
-// lostKeys reports whether a local replica gave up keys since losses had the given value. What was
-// read from the engine meanwhile may then lack discarded data (X4).
-func (s *Service) lostKeys(since uint64) bool {
-	return s.losses.Load() != since && !s.cfg.Mutants.NoOwnershipCheck
 }
 
 func above(events []mvcc.Version, rev mvcc.Revision) []mvcc.Version {

@@ -63,13 +63,13 @@ func (t *timeouts) setSilent(store raftid.StoreID, silent bool) {
 }
 
 // callStore calls a store for a page of history or previous values.
-func (s *Service) callStore(ctx context.Context, store raftid.StoreID, method uint8, request []byte) ([]byte, error) {
-	began, timeout := s.cfg.Clock.Now(), s.timeouts.of(store, readTimeout)
-	data, err := s.cfg.Network.Call(ctx, store, method, request, timeout)
+func (h *History) callStore(ctx context.Context, store raftid.StoreID, method uint8, request []byte) ([]byte, error) {
+	began, timeout := h.cfg.Clock.Now(), h.timeouts.of(store, readTimeout)
+	data, err := h.cfg.Network.Call(ctx, store, method, request, timeout)
 	if ctx.Err() == nil { // a canceled call says nothing about the store
-		took := s.cfg.Clock.Now() - began
-		s.timeouts.observe(store, took, timeout)
-		s.timeouts.setSilent(store, err != nil && took >= timeout)
+		took := h.cfg.Clock.Now() - began
+		h.timeouts.observe(store, took, timeout)
+		h.timeouts.setSilent(store, err != nil && took >= timeout)
 	}
 	return data, err
 }

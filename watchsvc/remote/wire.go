@@ -47,16 +47,13 @@ type update struct {
 	skipped               int            // events that a filter left out; sent in the envelope
 }
 
-// pageRequest asks for the events of span in [from, to]. With rpcid.WatchGet it asks for the
-// version of span.Start at to.
+// pageRequest asks for the events of span in [from, to].
 type pageRequest struct {
 	region   pdpb.RegionID
 	from, to mvcc.Revision
 	bytesMax int
 	span     mvcc.Span
-	// partial lets the page begin at event fromSub of from, and end within a revision. Only at level 2.
-	partial bool
-	fromSub int64
+	fromSub  int64 // the first event of from that is wanted
 }
 
 // page holds all requested events through end.
@@ -125,17 +122,15 @@ func decodeUpdates(b []byte, cursors []cursor) ([]update, error) {
 func (q *pageRequest) append(b []byte) []byte {
 	b = binary.AppendUvarint(append(b, wireVersion), uint64(q.region))
 	b = binary.AppendUvarint(appendRevisions(b, q.from, q.to), uint64(q.bytesMax))
-	if b = pdpb.AppendBytes(pdpb.AppendBytes(b, q.span.Start), q.span.End); q.partial {
-		b = appendSub(b, q.fromSub)
-	}
-	return b
+	b = pdpb.AppendBytes(pdpb.AppendBytes(b, q.span.Start), q.span.End)
+	return appendSub(b, q.fromSub)
 }
 
 func decodePageRequest(b []byte) (*pageRequest, error) {
 	d := newDecoder(b)
 	q := &pageRequest{region: d.region(), from: d.revision(), to: d.revision(), bytesMax: int(min(d.Uvarint(), math.MaxInt32))}
 	q.span = mvcc.Span{Start: d.Bytes(), End: d.Bytes()}
-	q.fromSub, q.partial = d.sub()
+	q.fromSub = d.sub()
 	return q, d.Done()
 }
 
@@ -152,24 +147,23 @@ func decodePage(b []byte, after mvcc.Revision) (*page, error) {
 	d := newDecoder(b)
 	p := &page{status: d.status(), floor: d.revision(), end: d.revision()}
 	p.events = d.events(after, p.end)
-	p.endSub, _ = d.sub()
+	if len(d.Rest()) > 0 {
+		p.endSub = d.sub()
+	}
 	return p, d.Done()
 }
 
-// subTag precedes the optional position within a revision that ends a page or its request.
+// subTag precedes the position within a revision that ends a page request, and may end a page.
 const subTag = 1
 
 func appendSub(b []byte, sub int64) []byte { return binary.AppendVarint(append(b, subTag), sub) }
 
-func (d decoder) sub() (sub int64, present bool) {
-	if len(d.Rest()) == 0 {
-		return 0, false
-	}
+func (d decoder) sub() (sub int64) {
 	tag := d.Byte()
 	if sub = d.Varint(); tag != subTag || sub < 0 {
 		d.Fail("invalid position within a revision")
 	}
-	return sub, true
+	return sub
 }
 
 func appendRevisions(b []byte, revs ...mvcc.Revision) []byte {

@@ -14,7 +14,7 @@ const (
 	eventsBytes      = "\x01\x0c\x02\x04\x06\x12\x01k\x01v"
 	pollBytes        = "\x02\xac\x02\x0e\x03\x02\x0a"
 	updatesBytes     = "\x02\x03\x00\x01\x0a\x01\x12" + eventsBytes
-	pageRequestBytes = "\x02\x07\x06\x12\x63\x01a\x00"
+	pageRequestBytes = "\x02\x07\x06\x12\x63\x01a\x00\x01\x08"
 	pageBytes        = "\x02\x00\x04\x12" + eventsBytes
 )
 
@@ -41,7 +41,7 @@ func TestWireFormat(t *testing.T) {
 	checkWire(t, poll, poll.append(nil), pollBytes, decodePollRequest)
 	updates := []update{{region: 3, hasLeader: true, after: 5, floor: -1, through: 9, events: events}}
 	checkWire(t, updates, appendUpdates(nil, updates), updatesBytes, func(b []byte) ([]update, error) { return decodeUpdates(b, cursors) })
-	req := &pageRequest{region: 7, from: 3, to: 9, bytesMax: 99, span: mvcc.Span{Start: []byte("a")}}
+	req := &pageRequest{region: 7, from: 3, fromSub: 4, to: 9, bytesMax: 99, span: mvcc.Span{Start: []byte("a")}}
 	checkWire(t, req, req.append(nil), pageRequestBytes, decodePageRequest)
 	p := &page{floor: 2, end: 9, events: events}
 	checkWire(t, p, p.append(nil), pageBytes, func(b []byte) (*page, error) { return decodePage(b, 5) })

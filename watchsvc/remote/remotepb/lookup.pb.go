@@ -258,7 +258,7 @@ func (x *Version) GetValue() []byte {
 	return nil
 }
 
-// PollRequest is a poll with options. Releases through 0.6 know only the first two fields.
+// PollRequest is a poll with options.
 type PollRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The plain poll.
