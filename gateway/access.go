@@ -62,9 +62,6 @@ func (s *Server) confirmFor(ctx context.Context, method string, req any) error {
 
 // confirm returns once check sees every change of users, roles and alarms that was acknowledged before the call.
 func (s *Server) confirm(ctx context.Context, timeout time.Duration) error {
-	if s.cfg.Auth == nil {
-		return nil
-	}
 	rctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return timeUp(s.cfg.Auth.Sync(rctx), rctx, ctx)
@@ -82,10 +79,8 @@ func (s *Server) checkCall(ctx context.Context, kind, method string, req any) er
 	if err := s.loss.admit(ctx, method, req); err != nil {
 		return err
 	}
-	if g := s.cfg.Guard; g != nil {
-		if err := g.Admit(ctx, method, req); err != nil {
-			return err
-		}
+	if err := s.cfg.Guard.Admit(ctx, method, req); err != nil {
+		return err
 	}
 	if s.isRootOnly(method) {
 		return toStatus(s.checkRoot(ctx, method, req == nil))

@@ -14,15 +14,10 @@ import (
 
 // busyDisk admits no write until it is opened, like a small disk whose earlier writes wait for a quorum.
 type busyDisk struct {
-	gateway.Cluster
+	roomyDisk
 	open    chan struct{}
 	waiting atomic.Int64
 }
-
-func (d *busyDisk) DiskFull() (int64, bool)      { return 1 << 30, false }
-func (d *busyDisk) DiskSampled() <-chan struct{} { return nil }
-func (d *busyDisk) FileBytes() int64             { return 0 }
-func (d *busyDisk) GrowthBytes() float64         { return 0 }
 
 func (d *busyDisk) AdmitWrite(ctx context.Context, _ int64) (func(), error) {
 	if err := ctx.Err(); err != nil {
@@ -41,7 +36,7 @@ func (d *busyDisk) AdmitWrite(ctx context.Context, _ int64) (func(), error) {
 func startBusy(t *testing.T, change func(*gateway.Config)) (*tightFixture, *busyDisk) {
 	disk := &busyDisk{open: make(chan struct{})}
 	f := &tightFixture{t: t, fixture: start(t, func(c *gateway.Config) {
-		disk.Cluster, c.Cluster = c.Cluster, disk
+		c.Disk = disk
 		change(c)
 	})}
 	f.kv = pb.NewKVClient(f.conn)

@@ -86,9 +86,6 @@ func (s *Server) auditedUser(ctx context.Context, method string) string {
 }
 
 func (s *Server) userOf(ctx context.Context, method string) string {
-	if s.cfg.Auth == nil {
-		return ""
-	}
 	if names := metadata.ValueFromIncomingContext(ctx, userMetadata); len(names) == 1 && slices.Contains(s.cfg.PasswordMethods, method) {
 		return names[0]
 	}

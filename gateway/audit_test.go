@@ -63,7 +63,7 @@ func TestAuditLog(t *testing.T) {
 	logs(kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("c")}))(`"method":"KV/DeleteRange","operations":[{"op":"delete","key":"a","range_end":"c"}],"revision":4`)
 	logs(kv.Compact(ctx, &pb.CompactionRequest{Revision: 9}))(`"method":"KV/Compact","arguments":{"revision":"9"},"error":"etcdserver: mvcc: required revision is a future revision"`)
 	logs(pb.NewClusterClient(f.conn).MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{"http://u:" + secret + "@127.0.0.1:1"}}))(
-		`"method":"Cluster/MemberAdd","arguments":{"peerURLs":"127.0.0.1:1"},"error":"braid: Cluster.MemberAdd is not available yet"`)
+		`"method":"Cluster/MemberAdd","arguments":{"peerURLs":"127.0.0.1:1"},"error":"the members are fixed"`)
 	logs(pb.NewMaintenanceClient(f.conn).Alarm(ctx, &pb.AlarmRequest{}))("")
 	logs(pb.NewMaintenanceClient(f.conn).Status(ctx, &pb.StatusRequest{}))("")
 

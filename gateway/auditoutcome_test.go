@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"braid/gateway"
+	"braid/pd/pdpb"
 	"braid/router"
 	"braid/router/budget"
 )
@@ -63,6 +64,8 @@ type failingTxns struct {
 	gateway.KV
 	err error
 }
+
+func (failingTxns) RegionOf([]byte) pdpb.RegionID { return 0 }
 
 func (f failingTxns) Txn(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error) { return nil, f.err }
 

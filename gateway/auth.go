@@ -46,9 +46,6 @@ type asks struct {
 
 // permit returns the context with which a request is executed if check permits it.
 func (s *Server) permit(ctx context.Context, check func(asks) error) context.Context {
-	if s.cfg.Auth == nil {
-		return ctx
-	}
 	return router.WithPermit(ctx, s.permitIf(check))
 }
 
@@ -69,9 +66,6 @@ func (s *Server) checkPermit(ctx context.Context, least pdpb.Fence, check func(a
 // check authorizes a request that the router does not execute, by this node's copy of the settings. authorityOf
 // says for which methods that copy has been confirmed.
 func (s *Server) check(ctx context.Context, check func(asks) error) error {
-	if s.cfg.Auth == nil {
-		return nil
-	}
 	_, err := s.cfg.Auth.Check(ctx, 0, func(v *auth.View, info *etcdauth.AuthInfo) error {
 		return check(asks{s: s, ctx: ctx, view: v, info: info})
 	})

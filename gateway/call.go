@@ -187,7 +187,7 @@ func (c *call) account(req proto.Message, resp any, err error) {
 	switch bill := c.slot.Bill; {
 	case bill == nil:
 	case err == nil:
-		measure(s.rater, bill, req, result)
+		measure(s.cfg.Limiter, bill, req, result)
 	default:
 		bill.Failed = failedEarly(err)
 	}
@@ -199,18 +199,12 @@ func failedEarly(err error) bool { return served(err) && !errors.Is(err, errResp
 
 // permitted returns the context in which the router executes a key-value request.
 func (c *call) permitted(ctx context.Context) context.Context {
-	if c.s.cfg.Auth == nil {
-		return ctx
-	}
 	c.permit = router.PermitContext{Context: ctx, Permitter: c}
 	return &c.permit
 }
 
 // forLimiter is permitted for the calls of Config.Limiter.
 func (c *call) forLimiter() context.Context {
-	if c.s.cfg.Auth == nil {
-		return c
-	}
 	if c.early.Permitter == nil {
 		c.early = router.PermitContext{Context: c, Permitter: c}
 	}

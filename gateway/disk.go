@@ -11,7 +11,7 @@ import (
 	"braid/router"
 )
 
-// Disk is an optional interface of Cluster. With it, a nearly full disk raises NOSPACE.
+// Disk is the member's disk, which raises NOSPACE when it is nearly full.
 type Disk interface {
 	// DiskFull reports whether the member must stop growing, and the bytes that are left.
 	DiskFull() (available int64, full bool)
@@ -28,25 +28,19 @@ type Disk interface {
 
 // reportedSize adds the space that defragmentation could return to the total. Tools expect the total to be
 // at least the size in use, which compressed files need not be.
-func reportedSize(c Cluster) (total, inUse int64) {
+func reportedSize(c Cluster, d Disk) (total, inUse int64) {
 	total, inUse = c.DBSize()
-	if d, ok := c.(Disk); ok {
-		total = max(total, d.FileBytes())
-	}
-	return total, inUse
+	return max(total, d.FileBytes()), inUse
 }
 
 // reportedQuota is the quota in Status and in the metric. Alerts compare the size with it, so without a quota it is
 // the limit that the disk sets.
-func reportedQuota(c Cluster) float64 {
+func reportedQuota(c Cluster, d Disk) float64 {
 	if quota := c.DBSizeQuota(); quota != 0 {
 		return float64(quota)
 	}
-	if d, ok := c.(Disk); ok {
-		total, _ := reportedSize(c)
-		return float64(total) + d.GrowthBytes()
-	}
-	return quotaBytesDefault
+	total, _ := reportedSize(c, d)
+	return float64(total) + d.GrowthBytes()
 }
 
 // noWait is a context that has ended.
@@ -59,7 +53,7 @@ var noWait = func() context.Context {
 // claimSpace is fits for requests that can be large. A write that has to wait starts its request timeout here, in the
 // returned context, so that the wait counts against it. Others leave that to the router, which saves a timer.
 func (c *call) claimSpace(ctx context.Context, cost int64) (_ context.Context, err error) {
-	if d, ok := c.s.cfg.Cluster.(Disk); ok && cost > 0 {
+	if d := c.s.cfg.Disk; cost > 0 {
 		if c.slot.unclaim, err = d.AdmitWrite(noWait, cost); err != nil {
 			ctx, c.slot.cancel = router.WithIdleTimeout(ctx, c.s.cfg.RequestTimeout)
 			if c.slot.unclaim, err = d.AdmitWrite(ctx, cost); err != nil {
@@ -72,19 +66,17 @@ func (c *call) claimSpace(ctx context.Context, cost int64) (_ context.Context, e
 
 // fitsDisk refuses growth on a nearly full disk, and raises the alarm by which all members refuse.
 func (s *Server) fitsDisk(ctx context.Context) error {
-	if d, ok := s.cfg.Cluster.(Disk); ok {
-		if available, full := d.DiskFull(); full {
-			s.raiseAlarm(ctx, zap.Int64("disk-available-bytes", available))
-			return rpctypes.ErrGRPCNoSpace
-		}
+	if available, full := s.cfg.Disk.DiskFull(); full {
+		s.raiseAlarm(ctx, zap.Int64("disk-available-bytes", available))
+		return rpctypes.ErrGRPCNoSpace
 	}
 	return nil
 }
 
 // watchDisk raises the alarm when other members' writes or another program fill the disk. As with the quota, a
 // cleared alarm returns only with the next write.
-func (s *Server) watchDisk(d Disk) {
-	ctx := s.untilStop()
+func (s *Server) watchDisk() {
+	ctx, d := s.untilStop(), s.cfg.Disk
 	member := s.cfg.Cluster.MemberID()
 	own := func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE && a.MemberID == member }
 	var size int64

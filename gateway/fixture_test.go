@@ -48,17 +48,18 @@ func (c *cluster) MoveLeader(_ context.Context, to uint64) error {
 	c.leader.Store(to)
 	return nil
 }
-func (c *cluster) RaftTerm() uint64             { return 3 }
-func (c *cluster) RaftIndex() uint64            { return 40 }
-func (c *cluster) RaftAppliedIndex() uint64     { return 39 }
-func (c *cluster) Revision() int64              { return int64(c.store.Mark().Rev) }
-func (c *cluster) CompactRevision() int64       { return int64(c.store.Mark().Floor) }
-func (c *cluster) DBSize() (total, inUse int64) { return 1000, 900 }
-func (c *cluster) Keys() int64                  { return 3 }
-func (c *cluster) DBSizeQuota() int64           { return 0 }
-func (c *cluster) IsLearner() bool              { return c.learner }
-func (c *cluster) ClusterVersion() string       { return c.version }
-func (c *cluster) StorageVersion() string       { return c.version }
+func (c *cluster) RaftTerm() uint64                { return 3 }
+func (c *cluster) RaftIndex() uint64               { return 40 }
+func (c *cluster) RaftAppliedIndex() uint64        { return 39 }
+func (c *cluster) StatusIndexes() (uint64, uint64) { return 38, 37 }
+func (c *cluster) Revision() int64                 { return int64(c.store.Mark().Rev) }
+func (c *cluster) CompactRevision() int64          { return int64(c.store.Mark().Floor) }
+func (c *cluster) DBSize() (total, inUse int64)    { return 1000, 900 }
+func (c *cluster) Keys() int64                     { return 3 }
+func (c *cluster) DBSizeQuota() int64              { return 0 }
+func (c *cluster) IsLearner() bool                 { return c.learner }
+func (c *cluster) ClusterVersion() string          { return c.version }
+func (c *cluster) StorageVersion() string          { return c.version }
 
 // fixture is a gateway over the store in a map, on a loopback port.
 type fixture struct {
@@ -76,7 +77,7 @@ func start(t *testing.T, change func(*gateway.Config), splits ...string) *fixtur
 	t.Helper()
 	f := &fixture{store: routertest.New(splits...)}
 	f.cluster = newCluster(f.store)
-	cfg := gateway.Config{Cluster: f.cluster}
+	cfg := gateway.Config{Services: plainServices(t, f.cluster)}
 	var err error
 	users := &authtest.Node{Group: authtest.NewGroup(), Revision: func() mvcc.Revision { return f.store.Mark().Rev }}
 	if cfg.Auth, err = auth.New(auth.Config{Settings: users, Logger: zap.NewNop(), Token: "simple", BcryptCost: 4}); err != nil {

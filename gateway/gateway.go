@@ -31,6 +31,7 @@ import (
 
 	"braid/gateway/auth"
 	"braid/gateway/internal/denied"
+	"braid/pd/pdpb"
 	"braid/router"
 	"braid/watchsvc"
 )
@@ -46,6 +47,10 @@ type KV interface {
 	Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error)
 	HashKV(ctx context.Context, rev int64) (router.KVHash, error)
 	Export(ctx context.Context, to router.Export) error
+	// RegionOf names the region of a key.
+	RegionOf(key []byte) pdpb.RegionID
+	// SearchLeaseKeys finds some of the keys of leases without reading all of them.
+	SearchLeaseKeys(ctx context.Context, q router.LeaseKeySearch) error
 }
 
 // Cluster is what the gateway needs to know of the node and its cluster. Only Members and MoveLeader may take
@@ -63,6 +68,9 @@ type Cluster interface {
 	RaftTerm() uint64
 	RaftIndex() uint64
 	RaftAppliedIndex() uint64
+	// StatusIndexes returns the indexes for Status. Unlike those above, which describe only one of the member's groups,
+	// they do not reach the leader's before the member has caught up.
+	StatusIndexes() (committed, applied uint64)
 	// Revision is the newest revision this node knows, CompactRevision the compaction floor.
 	Revision() int64
 	CompactRevision() int64
@@ -83,21 +91,39 @@ type Cluster interface {
 // ErrBadTransferee says that a member cannot lead the placement group.
 var ErrBadTransferee = errors.New("gateway: no member that could lead")
 
+// Services are the parts of a node that the gateway calls. All are required.
+type Services struct {
+	KV         KV
+	Leases     Leases
+	Watches    *watchsvc.Hub
+	Auth       *auth.Store
+	Cluster    Cluster
+	Membership Membership
+	Disk       Disk
+	Health     Health
+	Guard      Guard
+	Limiter    Limiter
+
+	// AwaitCollected waits until the member's size no longer counts compacted data that it can remove.
+	AwaitCollected func(context.Context) error
+	// ExportLocal exports the newest state that this member holds completely and returns its revision.
+	// Snapshots use it when there is no quorum.
+	ExportLocal func(context.Context, router.Receiver) (int64, error)
+	// DiskHealth returns an error while the disk is stalled, which fails /health and /readyz.
+	DiskHealth func() error
+}
+
+func (s *Services) complete() bool {
+	return s.KV != nil && s.Leases != nil && s.Watches != nil && s.Auth != nil && s.Cluster != nil && s.Membership != nil &&
+		s.Disk != nil && s.Health != nil && s.Guard != nil && s.Limiter != nil &&
+		s.AwaitCollected != nil && s.ExportLocal != nil && s.DiskHealth != nil
+}
+
 // Config is what New needs; of the limits zero means the default.
 type Config struct {
-	KV      KV
-	Cluster Cluster
-	Leases  Leases        // nil: there are no Lease, Lock and Election services
-	Watches *watchsvc.Hub // nil: Watch answers Unimplemented
-	Auth    *auth.Store   // nil: there is no Auth service, and everybody may do everything
-	Logger  *zap.Logger   // nil: none
-	Audit   *zap.Logger   // records changes and denials, and must not block; nil: none
-
-	// Membership serves the member changes of the Cluster service. Nil: they answer Unimplemented.
-	Membership Membership
-	// Guard and Limiter are optional.
-	Guard   Guard
-	Limiter Limiter
+	Services
+	Logger *zap.Logger // nil: none
+	Audit  *zap.Logger // records changes and denials, and must not block; nil: none
 
 	// KeyedMetrics are shown beside those of Registry. Optional.
 	KeyedMetrics KeyedMetrics
@@ -133,17 +159,10 @@ type Config struct {
 	ProgressNotifyInterval time.Duration
 	ElectionTimeout        time.Duration
 
-	// AwaitCollected waits until the member's size no longer counts compacted data that it can remove. It may be nil.
-	AwaitCollected func(context.Context) error
 	// SnapshotDir returns where snapshots are made, in folders that are removed afterwards; the system's
 	// temporary directory by default. SnapshotSpace says how many bytes are free there; nil: enough.
 	SnapshotDir   func() string
 	SnapshotSpace func() (uint64, error)
-	// ExportLocal exports the newest state that this member holds completely and returns its revision.
-	// Snapshots use it when there is no quorum. Optional.
-	ExportLocal func(context.Context, router.Export) (int64, error)
-	// DiskHealth returns an error while the disk is stalled, which fails /health and /readyz. Optional.
-	DiskHealth func() error
 	// DataLost ends when the member's files have been deleted. It then serves only what saves its data. Optional.
 	DataLost context.Context
 
@@ -182,8 +201,8 @@ type Config struct {
 }
 
 func (c *Config) fill() error {
-	if c.KV == nil || c.Cluster == nil {
-		return errors.New("gateway: Config.KV and Config.Cluster are required")
+	if !c.complete() {
+		return errors.New("gateway: all of Config.Services are required")
 	}
 	if c.Logger == nil {
 		c.Logger = zap.NewNop()
@@ -242,7 +261,6 @@ type Server struct {
 	cfg     Config
 	header  header
 	limits  *limits
-	rater   Rater // Config.Limiter, if it is one
 	denied  denied.Cache
 	metrics *metrics
 	pages   http.Handler // metrics and health
@@ -265,7 +283,7 @@ type Server struct {
 	http       *http.Server
 	routes     *http.ServeMux
 	json       *grpc.ClientConn
-	locks      *lockServices  // nil without Config.Leases
+	locks      *lockServices
 	serving    sync.WaitGroup // the two servers above, and who looks for a leader
 	stopping   chan struct{}  // closed when Stop begins: watches end
 	receivers  sync.WaitGroup // of watch streams
@@ -291,7 +309,6 @@ func New(cfg Config) (*Server, error) {
 		ranges:    rangeStreams{turnstile: newTurnstile()},
 		stale:     newStaleTokens(),
 	}
-	s.rater, _ = cfg.Limiter.(Rater)
 	s.pools = newPools(&cfg, s.uploads.pool)
 	var err error
 	if s.metrics, err = newMetrics(&cfg, s.limits); err != nil {
@@ -341,15 +358,11 @@ func (s *Server) buildGRPC() error {
 	pb.RegisterMaintenanceServer(services, &maintenanceServer{s: s})
 	pb.RegisterClusterServer(services, &clusterServer{s: s})
 	pb.RegisterWatchServer(services, &watchServer{s: s})
-	if s.cfg.Leases != nil {
-		pb.RegisterLeaseServer(services, newLeaseServer(s))
-		if err := s.registerLocks(services); err != nil {
-			return err
-		}
+	pb.RegisterLeaseServer(services, newLeaseServer(s))
+	if err := s.registerLocks(services); err != nil {
+		return err
 	}
-	if s.cfg.Auth != nil {
-		pb.RegisterAuthServer(services, authServer{s: s})
-	}
+	pb.RegisterAuthServer(services, authServer{s: s})
 	s.loss = dataLoss{s.cfg.DataLost, s.isRootOnly}
 	s.health = health.NewServer()
 	healthpb.RegisterHealthServer(services, s.health)
@@ -381,9 +394,7 @@ func (s *Server) Stop(ctx context.Context) {
 	// a lock.
 	close(s.stopping)
 	var wg sync.WaitGroup
-	if s.locks != nil {
-		wg.Go(func() { s.locks.stop(ctx) })
-	}
+	wg.Go(func() { s.locks.stop(ctx) })
 	wg.Go(func() { s.Front.Close(ctx) })
 	wg.Go(func() {
 		if err := s.http.Shutdown(ctx); err != nil {

@@ -234,19 +234,11 @@ func TestEdges(t *testing.T) {
 		"filtered stream":            {stream(&pb.RangeRequest{Key: []byte("k"), MinModRevision: 1}), codes.Unimplemented, "RangeStream does not support revision filters"},
 		"stream without a key":       {stream(&pb.RangeRequest{}), codes.InvalidArgument, "etcdserver: key is not provided"},
 		"stream of the future":       {stream(&pb.RangeRequest{Key: []byte("k"), Revision: 1 << 40}), codes.OutOfRange, "etcdserver: mvcc: required revision is a future revision"},
-		"lock":                       {f.conn.Invoke(t.Context(), "/v3lockpb.Lock/Lock", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented, "braid: there is no method /v3lockpb.Lock/Lock"},
 		"nothing":                    {f.conn.Invoke(t.Context(), "/no.Service/Method", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented, "braid: there is no method /no.Service/Method"},
 	} {
 		if st := status.Convert(c.err); st.Code() != c.code || !strings.HasPrefix(st.Message(), c.text) {
 			t.Errorf("%s: %v", name, c.err)
 		}
-	}
-	watch, err := pb.NewWatchClient(f.conn).Watch(t.Context())
-	if err == nil {
-		_, err = watch.Recv()
-	}
-	if st := status.Convert(err); st.Code() != codes.Unimplemented || st.Message() != "braid: Watch is not available yet" {
-		t.Errorf("watch: %v", err)
 	}
 	h, err := healthpb.NewHealthClient(f.conn).Check(t.Context(), &healthpb.HealthCheckRequest{})
 	if err != nil || h.Status != healthpb.HealthCheckResponse_SERVING {
@@ -287,7 +279,7 @@ func TestOverload(t *testing.T) {
 }
 
 // sleepyLeases never answers a renewal.
-type sleepyLeases struct{ gateway.Leases }
+type sleepyLeases struct{ absentLeases }
 
 func (sleepyLeases) Renew(ctx context.Context, _ int64) (int64, error) {
 	<-ctx.Done()
@@ -333,7 +325,7 @@ func TestStreamsRequireLeader(t *testing.T) {
 }
 
 // cutOffLeases know of no leader.
-type cutOffLeases struct{ gateway.Leases }
+type cutOffLeases struct{ absentLeases }
 
 func (cutOffLeases) TimeToLive(ctx context.Context, _ int64, _ bool) (leasesvc.Info, mvcc.Revision, error) {
 	<-ctx.Done()

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Guard refuses calls by the state of the whole cluster, whoever makes them. A standby has one.
+// Guard refuses calls by the state of the whole cluster, whoever makes them, as a standby does.
 type Guard interface {
 	// Admit returns a gRPC error to refuse a call, and may wait. req is nil for streams. For the status page,
 	// method is "/status/".
@@ -17,6 +17,9 @@ type Guard interface {
 	// Watches returns a context whose end ends the watches, snapshots and exports that are open, with its cause. It is
 	// called before Admit.
 	Watches() context.Context
+	// CheckServing returns the gRPC error that every read gets, or nil. It does not block. An error fails /health, but not
+	// /readyz: rolling updates wait for that, and must be able to replace the flags that cause the refusal.
+	CheckServing() error
 }
 
 // sendsData reports whether a stream goes on sending keys after it was admitted.
@@ -28,11 +31,9 @@ func (s *Server) sendsData(info *grpc.StreamServerInfo) bool {
 // admitPage passes a request for the status page on, unless the guard refuses it.
 func (s *Server) admitPage(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if g := s.cfg.Guard; g != nil {
-			if err := g.Admit(r.Context(), "/status/", r); err != nil {
-				http.Error(w, status.Convert(err).Message(), http.StatusServiceUnavailable)
-				return
-			}
+		if err := s.cfg.Guard.Admit(r.Context(), "/status/", r); err != nil {
+			http.Error(w, status.Convert(err).Message(), http.StatusServiceUnavailable)
+			return
 		}
 		next(w, r)
 	}
@@ -41,15 +42,15 @@ func (s *Server) admitPage(next http.HandlerFunc) http.HandlerFunc {
 // readmit asks the guard again after a read, which may have waited until the store had a revision that the guard hides.
 // A guard that has admitted a write admits everything.
 func (c *call) readmit(ctx context.Context) error {
-	if g := c.s.cfg.Guard; g != nil && (c.name == pb.KV_Range_FullMethodName || c.name == pb.KV_Txn_FullMethodName) {
-		return g.Admit(ctx, c.name, c.req)
+	if c.name == pb.KV_Range_FullMethodName || c.name == pb.KV_Txn_FullMethodName {
+		return c.s.cfg.Guard.Admit(ctx, c.name, c.req)
 	}
 	return nil
 }
 
 // guard ties a stream that sends data to Guard.Watches, and returns the function that unties it.
 func (c *streamCall) guard(g Guard, sendsData bool) (release func()) {
-	if g == nil || !sendsData {
+	if !sendsData {
 		return func() {}
 	}
 	c.ends = g.Watches()

@@ -13,7 +13,10 @@ import (
 )
 
 // closingGuard admits some calls, and refuses the rest.
-type closingGuard struct{ left atomic.Int64 }
+type closingGuard struct {
+	openGuard
+	left atomic.Int64
+}
 
 func (g *closingGuard) Admit(context.Context, string, any) error {
 	if g.left.Add(-1) < 0 {
@@ -21,8 +24,6 @@ func (g *closingGuard) Admit(context.Context, string, any) error {
 	}
 	return nil
 }
-
-func (*closingGuard) Watches() context.Context { return context.Background() }
 
 func TestGuardRefusesAReadThatItsRefusalOvertook(t *testing.T) {
 	guard := &closingGuard{}

@@ -15,6 +15,20 @@ import (
 	"google.golang.org/grpc/status"
 )
 
+// Health checks what a read of one key would not show, because regions can fail independently.
+type Health interface {
+	// ReadLocal tests the member's own storage. Liveness probes use it in place of a serializable read, which needs
+	// other members if this one has no replica of the key.
+	ReadLocal() error
+	// CheckRegions names the regions that cannot serve through this member. It does not block.
+	CheckRegions() error
+	// CheckWritable confirms the cluster's quorum, and fails if no region takes writes.
+	CheckWritable(context.Context) error
+	// CheckCaughtUp fails from a start until the member's voters have caught up, so that stopping another member
+	// would not stop writes.
+	CheckCaughtUp(context.Context) error
+}
+
 // healthBody is what /health answers.
 type healthBody struct {
 	Health string `json:"health"`
@@ -71,26 +85,26 @@ func (s *Server) unhealthy(r *http.Request) string {
 		}
 		return "ALARM UNKNOWN"
 	}
-	if g, ok := s.cfg.Guard.(ServingChecker); ok && !serializable {
-		if err := g.CheckServing(); err != nil {
-			return "STANDBY ERROR:" + reasonOf(err)
+	if serializable {
+		if err := s.localCheck(r.Context()); err != nil {
+			return "RANGE ERROR:" + reasonOf(err)
 		}
+		return ""
 	}
-	if !serializable && !s.hasLeader(r.Context()) {
+	if err := s.cfg.Guard.CheckServing(); err != nil {
+		return "STANDBY ERROR:" + reasonOf(err)
+	}
+	if !s.hasLeader(r.Context()) {
 		return "RAFT NO LEADER"
 	}
-	if regions, ok := s.cfg.Cluster.(RegionChecker); ok && !serializable {
-		if err := regions.CheckRegions(); err != nil {
-			return "REGION ERROR:" + err.Error()
-		}
+	if err := s.cfg.Health.CheckRegions(); err != nil {
+		return "REGION ERROR:" + err.Error()
 	}
-	if err := s.readCheck(serializable)(r.Context()); err != nil {
+	if err := s.readCheck(r.Context()); err != nil {
 		return "RANGE ERROR:" + reasonOf(err)
 	}
-	if c, ok := s.cfg.Cluster.(CatchUpChecker); ok && !serializable {
-		if err := s.catchUpCheck(c)(r.Context()); err != nil {
-			return "REGION ERROR:" + reasonOf(err)
-		}
+	if err := s.catchUpCheck(r.Context()); err != nil {
+		return "REGION ERROR:" + reasonOf(err)
 	}
 	return ""
 }
@@ -115,77 +129,36 @@ func reasonOf(err error) string {
 	return err.Error()
 }
 
-// ServingChecker is a Guard that may refuse all clients. That fails /health, but not /readyz: rolling updates wait for
-// that, and must be able to replace the flags that cause the refusal.
-type ServingChecker interface {
-	// CheckServing returns the gRPC error that every read gets, or nil. It does not block.
-	CheckServing() error
-}
-
-// LocalReader is a Cluster whose member can test its own storage. Liveness probes use it in place
-// of a serializable read, which needs other members if this one has no replica of the key.
-type LocalReader interface {
-	ReadLocal() error
-}
-
-// RegionChecker is a Cluster whose regions can fail independently, which a read of one key would not show.
-type RegionChecker interface {
-	// CheckRegions names the regions that cannot serve through this member. It does not block.
-	CheckRegions() error
-	// CheckWritable confirms the cluster's quorum, and fails if no region takes writes.
-	CheckWritable(context.Context) error
-}
-
-// CatchUpChecker is a Cluster whose member can serve clients through its peers while its own replicas lag.
-type CatchUpChecker interface {
-	// CheckCaughtUp fails from a start until the member's voters have caught up, so that stopping another member
-	// would not stop writes.
-	CheckCaughtUp(context.Context) error
-}
-
-func (s *Server) catchUpCheck(c CatchUpChecker) func(context.Context) error {
-	return func(ctx context.Context) error {
-		rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
-		defer cancel()
-		return timeUp(c.CheckCaughtUp(rctx), rctx, ctx)
-	}
+func (s *Server) catchUpCheck(ctx context.Context) error {
+	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	defer cancel()
+	return timeUp(s.cfg.Health.CheckCaughtUp(rctx), rctx, ctx)
 }
 
 // readyCheck does not depend on any one region: its failure would take all members out of service together.
 func (s *Server) readyCheck(ctx context.Context) error {
-	regions, ok := s.cfg.Cluster.(RegionChecker)
-	if !ok {
-		return s.readCheck(false)(ctx)
-	}
-	if s.cfg.DiskHealth != nil {
-		if err := s.cfg.DiskHealth(); err != nil {
-			return err
-		}
+	if err := s.cfg.DiskHealth(); err != nil {
+		return err
 	}
 	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
-	return timeUp(regions.CheckWritable(rctx), rctx, ctx)
+	return timeUp(s.cfg.Health.CheckWritable(rctx), rctx, ctx)
 }
 
 // readCheck reads a key that cannot exist. When the time is up that says so in etcd's words, whether
 // the router noticed first or this check: they have the same time.
-func (s *Server) readCheck(serializable bool) func(ctx context.Context) error {
-	return func(ctx context.Context) error {
-		// Liveness probes stay green: a restart does not repair a disk.
-		if !serializable && s.cfg.DiskHealth != nil {
-			if err := s.cfg.DiskHealth(); err != nil {
-				return err
-			}
-		}
-		if local, ok := s.cfg.Cluster.(LocalReader); ok && serializable {
-			return local.ReadLocal()
-		}
-		rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
-		defer cancel()
-		_, err := s.cfg.KV.Range(rctx, &pb.RangeRequest{KeysOnly: true, Limit: 1, Serializable: serializable})
-		return timeUp(err, rctx, ctx)
+func (s *Server) readCheck(ctx context.Context) error {
+	if err := s.cfg.DiskHealth(); err != nil {
+		return err
 	}
+	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	defer cancel()
+	_, err := s.cfg.KV.Range(rctx, &pb.RangeRequest{KeysOnly: true, Limit: 1})
+	return timeUp(err, rctx, ctx)
 }
+
+// localCheck passes while the disk is stalled, because liveness probes use it and a restart does not repair a disk.
+func (s *Server) localCheck(context.Context) error { return s.cfg.Health.ReadLocal() }
 
 // check is one of the named checks behind /livez and /readyz.
 type check struct {
@@ -194,11 +167,11 @@ type check struct {
 }
 
 func (s *Server) livez() []check {
-	return []check{{"serializable_read", s.readCheck(true)}}
+	return []check{{"serializable_read", s.localCheck}}
 }
 
 func (s *Server) readyz() []check {
-	checks := []check{
+	return []check{
 		{"data_corruption", func(context.Context) error {
 			for _, a := range s.alarms() {
 				if a.Alarm == pb.AlarmType_CORRUPT {
@@ -207,7 +180,7 @@ func (s *Server) readyz() []check {
 			}
 			return nil
 		}},
-		{"serializable_read", s.readCheck(true)},
+		{"serializable_read", s.localCheck},
 		{"linearizable_read", s.readyCheck},
 		{"non_learner", func(context.Context) error {
 			if s.cfg.Cluster.IsLearner() {
@@ -215,11 +188,8 @@ func (s *Server) readyz() []check {
 			}
 			return nil
 		}},
+		{"caught_up", s.catchUpCheck},
 	}
-	if c, ok := s.cfg.Cluster.(CatchUpChecker); ok {
-		checks = append(checks, check{"caught_up", s.catchUpCheck(c)})
-	}
-	return checks
 }
 
 // handleChecks installs a page for all checks of a kind and one for each of them.

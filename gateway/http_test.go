@@ -43,7 +43,7 @@ func TestPages(t *testing.T) {
 		}
 		return nil
 	}
-	const allReady = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\n"
+	const allReady = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\n[+]caught_up ok\n"
 	for _, c := range []struct {
 		name, method, path string
 		set                func()
@@ -56,7 +56,7 @@ func TestPages(t *testing.T) {
 		{"no space, excluded", "GET", "/health?exclude=NOSPACE", nil, 200, `{"health":"true","reason":""}`},
 		{"corrupt", "GET", "/health", func() { f.alarm(pb.AlarmType_NOSPACE, false); f.alarm(pb.AlarmType_CORRUPT, true) }, 503, `{"health":"false","reason":"ALARM CORRUPT"}` + "\n"},
 		{"corrupt, other excluded", "GET", "/health?exclude=NOSPACE", nil, 503, `{"health":"false","reason":"ALARM CORRUPT"}` + "\n"},
-		{"corrupt is not ready", "GET", "/readyz?exclude=linearizable_read", nil, 503, "[-]data_corruption failed: alarm activated: CORRUPT\n[+]serializable_read ok\n[+]non_learner ok\n\n"},
+		{"corrupt is not ready", "GET", "/readyz?exclude=linearizable_read", nil, 503, "[-]data_corruption failed: alarm activated: CORRUPT\n[+]serializable_read ok\n[+]non_learner ok\n[+]caught_up ok\n\n"},
 		{"corrupt lives", "GET", "/livez", nil, 200, "ok\n"},
 		{"no leader", "GET", "/health", func() { f.alarm(pb.AlarmType_CORRUPT, false); f.cluster.leader.Store(0) }, 503, `{"health":"false","reason":"RAFT NO LEADER"}` + "\n"},
 		{"no leader, serializable", "GET", "/health?serializable=true", nil, 200, `{"health":"true","reason":""}`},
@@ -128,7 +128,7 @@ func TestMetricsPage(t *testing.T) {
 		`grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"} 0`,
 		`etcd_server_client_requests_total{client_api_version="unknown",type="unary"} 2`,
 		`etcd_server_request_duration_seconds_count{success="true",type="Put"} 2`, "etcd_mvcc_db_total_size_in_bytes 1000",
-		"etcd_server_quota_backend_bytes 2.147483648e+09", "process_resident_memory_bytes ", "etcd_debugging_mvcc_keys_total 3", "etcd_debugging_auth_revision 1", "etcd_server_proposals_pending 0", "etcd_server_leader_changes_seen_total 1",
+		"etcd_server_quota_backend_bytes 1.001e+06", "process_resident_memory_bytes ", "etcd_debugging_mvcc_keys_total 3", "etcd_debugging_auth_revision 1", "etcd_server_proposals_pending 0", "etcd_server_leader_changes_seen_total 1",
 		"etcd_disk_backend_commit_duration_seconds_count 0", "os_fd_used ", "promhttp_metric_handler_requests_in_flight 1", "go_goroutines ",
 	} {
 		if !strings.Contains(body, "\n"+line) {
@@ -163,7 +163,7 @@ func TestJSON(t *testing.T) {
 		{"/v3/kv/range", `{"key":"YQ==","revision":"9"}`, 400, `{"code":11,"message":"etcdserver: mvcc: required revision is a future revision"}`},
 		{"/v3/cluster/member/list", `{}`, 200, `{"header":{"cluster_id":"193","member_id":"178","raft_term":"3"},"members":[{"ID":"178","name":"one","peerURLs":["http://p:2380"],"clientURLs":["http://c:2379"]}]}`},
 		{"/v3/auth/enable", `{}`, 400, `{"code":9,"message":"etcdserver: root user does not exist"}`},
-		{"/v3/cluster/member/add", `{"peerURLs":["http://q:2380"]}`, 501, `{"code":12,"message":"braid: Cluster.MemberAdd is not available yet"}`},
+		{"/v3/cluster/member/add", `{"peerURLs":["http://q:2380"]}`, 501, `{"code":12,"message":"the members are fixed"}`},
 	} {
 		code, body, head := fetch(t, "POST", url+c.path, c.ask)
 		if code != c.code || !same(body, c.want) {

@@ -17,7 +17,7 @@ import (
 
 // gatedLeases holds the renewals of lease 1 until it is released.
 type gatedLeases struct {
-	gateway.Leases
+	absentLeases
 	release chan struct{}
 }
 
@@ -55,7 +55,7 @@ func TestKeepAlivePassesStuckLease(t *testing.T) {
 
 // overloadedLeases refuses a number of renewals, as a region with a full queue does.
 type overloadedLeases struct {
-	gateway.Leases
+	absentLeases
 	refusals atomic.Int64
 }
 

@@ -25,6 +25,9 @@ type Leases interface {
 	TimeToLive(ctx context.Context, id int64, keys bool) (leasesvc.Info, mvcc.Revision, error)
 	List(ctx context.Context) ([]int64, mvcc.Revision, error)
 	Renew(ctx context.Context, id int64) (ttl int64, err error)
+	// Region names the region of a lease's record.
+	Region(id int64) pdpb.RegionID
+	Stats() leasesvc.Stats
 }
 
 // leaseTTLMax is etcd's, in seconds.
@@ -38,20 +41,12 @@ type leaseServer struct {
 	confirmed atomic.Int64
 }
 
-// leaseLocator is the optional part of Leases that names the region of a lease's record.
-type leaseLocator interface {
-	Region(id int64) pdpb.RegionID
-}
-
 func newLeaseServer(s *Server) *leaseServer {
 	l := &leaseServer{s: s}
 	cfg := keepalive.Config{
-		Renew: l.renew, Go: s.receivers.Go, Region: func(int64) pdpb.RegionID { return 0 },
+		Renew: l.renew, Go: s.receivers.Go, Region: s.cfg.Leases.Region,
 		// Longer than a healthy renewal takes, and a sixth of the shortest TTL.
 		Overtake: s.cfg.ElectionTimeout / 4,
-	}
-	if locator, ok := s.cfg.Leases.(leaseLocator); ok {
-		cfg.Region = locator.Region
 	}
 	l.keepAlives = keepalive.New(cfg)
 	return l
@@ -151,9 +146,6 @@ func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 // readConfirmed runs a read for a known user, and leaves the settings confirmed for further checks (F6). The router
 // asks for the permit at its read point, so only a Leases without a router costs a second one.
 func (l *leaseServer) readConfirmed(ctx context.Context, read func(context.Context) error) error {
-	if l.s.cfg.Auth == nil {
-		return read(ctx)
-	}
 	var asked atomic.Bool
 	err := read(router.WithPermit(ctx, func(ctx context.Context, least pdpb.Fence) (pdpb.Fence, error) {
 		asked.Store(true)
@@ -188,9 +180,6 @@ func (l *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 
 // confirm makes later renewals see the permissions and the attached keys that were acknowledged before the call.
 func (l *leaseServer) confirm(client context.Context) error {
-	if l.s.cfg.Auth == nil {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(client, l.s.cfg.RequestTimeout)
 	defer cancel()
 	rev, err := l.s.cfg.Auth.SyncRevision(ctx)

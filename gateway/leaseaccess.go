@@ -1,25 +1,17 @@
 package gateway
 
 import (
-	"context"
-	"errors"
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"braid/leasesvc"
 	"braid/mvcc"
 	"braid/router"
 )
 
 // As in etcd, a user needs a permission for all keys of a lease to use that lease (docs/design/access.md).
-
-// leaseKeySearcher is the optional part of KV that finds a lease's keys without reading all of them.
-type leaseKeySearcher interface {
-	SearchLeaseKeys(ctx context.Context, q router.LeaseKeySearch) error
-}
 
 func (a asks) key(key []byte, kind authpb.Permission_Type) error {
 	if kind == authpb.Permission_WRITE {
@@ -58,34 +50,13 @@ func (a asks) leases(q router.LeaseKeySearch, kind authpb.Permission_Type) error
 	if len(q.Leases) == 0 || a.admin() == nil {
 		return nil
 	}
-	searcher, ok := a.s.cfg.KV.(leaseKeySearcher)
-	if !ok {
-		return a.wholeLeases(q.Leases, kind)
-	}
 	denied, err := a.s.denied.Get(a.view, a.info, kind, limitsSpan)
 	if err != nil || len(denied) == 0 {
 		return err
 	}
 	q.Within = denied
 	q.Found = func(key []byte) error { return a.key(key, kind) }
-	return searcher.SearchLeaseKeys(a.ctx, q)
-}
-
-// wholeLeases is leases for a KV that cannot search.
-func (a asks) wholeLeases(ids []int64, kind authpb.Permission_Type) error {
-	ctx, cancel := router.WithIdleTimeout(a.ctx, a.s.cfg.RequestTimeout)
-	defer cancel()
-	for _, id := range ids {
-		info, _, err := a.s.cfg.Leases.TimeToLive(ctx, id, true)
-		if err != nil && !errors.Is(err, leasesvc.ErrNotFound) {
-			return timeUp(err, ctx, a.ctx)
-		}
-		if err := a.attached(info.Keys, kind); err != nil {
-			return err
-		}
-		router.Progress(ctx)
-	}
-	return nil
+	return a.s.cfg.KV.SearchLeaseKeys(a.ctx, q)
 }
 
 // authorize checks a key-value request. Whoever attaches a key to a lease must be able to revoke it. The router asks

@@ -4,8 +4,6 @@ import (
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
-
-	"braid/leasesvc"
 )
 
 // leaseMetrics counts each lease event on one member, so that sums over members are cluster totals.
@@ -32,16 +30,10 @@ func newLeaseMetrics(leases Leases) *leaseMetrics {
 	}
 }
 
-// leaseStats is optional for Leases.
-type leaseStats interface{ Stats() leasesvc.Stats }
-
 func (m *leaseMetrics) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCollect(m, ch) }
 
 func (m *leaseMetrics) Collect(ch chan<- prometheus.Metric) {
-	var st leasesvc.Stats
-	if s, ok := m.leases.(leaseStats); ok {
-		st = s.Stats()
-	}
+	st := m.leases.Stats()
 	ch <- m.granted
 	ch <- m.renewed
 	ch <- m.ttl

@@ -16,7 +16,7 @@ import (
 
 // noLeases finds no lease. It asks its router first, if it has one.
 type noLeases struct {
-	gateway.Leases
+	absentLeases
 	router *router.Router
 }
 

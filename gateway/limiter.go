@@ -15,16 +15,17 @@ import (
 type Limiter interface {
 	// Active reports whether there is any limit. If not, the other methods need not be called.
 	Active() bool
-	// Flow returns the key's longest limited prefix and its weight, if any. A Limiter that is no Rater may wait here
-	// until it allows so many units.
-	Flow(ctx context.Context, key []byte, units int64) (prefix []byte, weight int64, err error)
+	// Flow returns the key's longest limited prefix and its weight, if any.
+	Flow(key []byte) (prefix []byte, weight int64)
 	// Check refuses a write that would grow a full prefix.
 	Check(ctx context.Context, req proto.Message) error
 	// Done counts a request that may have taken effect, or one response of a stream.
 	Done(key []byte, req, resp proto.Message)
+
+	Rater
 }
 
-// Rater is the optional part of a Limiter that gives prefixes a rate, which the gateway then enforces. Its owner keeps
+// Rater is the part of a Limiter that gives prefixes a rate, which the gateway then enforces. Its owner keeps
 // the shares current through Backlog.
 type Rater interface {
 	// Rate returns a charge with the key's Tenant, Flow, Pattern, Share and Weight, if the key has a rate.
@@ -33,32 +34,26 @@ type Rater interface {
 	Permit(ctx context.Context) error
 }
 
-func (s *Server) limited() bool { return s.cfg.Limiter != nil && s.cfg.Limiter.Active() }
+func (s *Server) limited() bool { return s.cfg.Limiter.Active() }
 
 func (s *Server) fromTool(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, admission.ToolMetadata)) > 0 && s.check(ctx, asks.admin) == nil
 }
 
-// applyLimits sets the weight and the bill of a key-value request, and returns its flow. ctx carries its permit.
-func (s *Server) applyLimits(ctx context.Context, req proto.Message, r *slot) ([]byte, error) {
+// applyLimits sets the weight and the bill of a key-value request, and returns its flow.
+func (s *Server) applyLimits(req proto.Message, r *slot) []byte {
 	key, _ := firstKey(req)
 	flow := admission.FlowOf(key)
 	if key == nil || !s.limited() {
-		return flow, nil
+		return flow
 	}
-	if s.rater != nil {
-		r.Bill = billOf(s.rater, req)
-	}
-	units := max(r.Units, 1)
-	if r.Vital {
-		units = 0
-	}
-	prefix, weight, err := s.cfg.Limiter.Flow(ctx, key, units)
-	r.Weight = weight
+	r.Bill = billOf(s.cfg.Limiter, req)
+	var prefix []byte
+	prefix, r.Weight = s.cfg.Limiter.Flow(key)
 	if len(prefix) > len(flow) {
-		flow = prefix
+		return prefix
 	}
-	return flow, toStatus(err)
+	return flow
 }
 
 // EachWrite calls visit with each put or delete of a request, in all branches, until it fails.

@@ -1,10 +1,11 @@
 package gateway
 
 import (
-	"context"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/gateway/admission"
 )
 
 type fixedLimiter struct {
@@ -14,17 +15,17 @@ type fixedLimiter struct {
 
 func (fixedLimiter) Active() bool { return true }
 
-func (l fixedLimiter) Flow(context.Context, []byte, int64) ([]byte, int64, error) {
-	return []byte(l.prefix), 4, nil
-}
+func (l fixedLimiter) Flow([]byte) ([]byte, int64) { return []byte(l.prefix), 4 }
+
+func (fixedLimiter) Rate([]byte) (admission.Charge, bool) { return admission.Charge{}, false }
 
 func TestALimitSetsFlowAndWeight(t *testing.T) {
 	for prefix, want := range map[string]string{"/a/": "/a/b/", "/a/b/c/": "/a/b/c/"} {
 		var s Server
 		var place slot
 		s.cfg.Limiter = fixedLimiter{prefix: prefix}
-		if flow, err := s.applyLimits(t.Context(), &pb.PutRequest{Key: []byte("/a/b/c/d")}, &place); string(flow) != want || place.Weight != 4 || err != nil {
-			t.Errorf("a limit on %s gives the flow %s with weight %d: %v", prefix, flow, place.Weight, err)
+		if flow := s.applyLimits(&pb.PutRequest{Key: []byte("/a/b/c/d")}, &place); string(flow) != want || place.Weight != 4 {
+			t.Errorf("a limit on %s gives the flow %s with weight %d", prefix, flow, place.Weight)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package gateway_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -14,14 +13,16 @@ import (
 	"braid/gateway"
 )
 
-type countingLimiter struct{ turns, responseBytes atomic.Int64 }
+type countingLimiter struct {
+	noLimits
+	turns, responseBytes atomic.Int64
+}
 
-func (*countingLimiter) Active() bool                               { return true }
-func (*countingLimiter) Check(context.Context, proto.Message) error { return nil }
+func (*countingLimiter) Active() bool { return true }
 
-func (l *countingLimiter) Flow(context.Context, []byte, int64) ([]byte, int64, error) {
+func (l *countingLimiter) Flow([]byte) ([]byte, int64) {
 	l.turns.Add(1)
-	return nil, 0, nil
+	return nil, 0
 }
 
 func (l *countingLimiter) Done(_ []byte, _, resp proto.Message) {

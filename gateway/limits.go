@@ -18,7 +18,6 @@ import (
 	"braid/gateway/admission"
 	"braid/gateway/auth"
 	"braid/gateway/internal/locks"
-	"braid/pd/pdpb"
 	"braid/router"
 )
 
@@ -31,13 +30,6 @@ var (
 
 // refusalWithin times the patience bounds how long a client waits for a refusal, which overload delays.
 const refusalWithin = 4
-
-// regionLocator is the optional part of KV that names the region of a key.
-type regionLocator interface {
-	RegionOf(key []byte) pdpb.RegionID
-}
-
-var _ regionLocator = (*router.Router)(nil)
 
 // limits admits the key-value and lease requests of a gateway (docs/design/overload.md).
 type limits struct {
@@ -190,7 +182,7 @@ type slot struct {
 	grows   bool // it puts a key
 	unclaim func()
 	cancel  context.CancelFunc // of the timeout of a write that had to wait
-	regions regionLocator
+	regions KV
 	key     []byte // a write's first
 	flow    []byte // of a stream
 	// clientDeadline bounds the wait of a request that has no deadline because it outlasts its client.
@@ -252,13 +244,10 @@ func (c *call) admitKeys(req proto.Message) error {
 	if c.s.fromTool(c) {
 		return c.admit(toolFlow)
 	}
-	flow, err := c.s.applyLimits(c.forLimiter(), req, &c.slot)
-	if err != nil {
-		return err
-	}
+	flow := c.s.applyLimits(req, &c.slot)
 	if c.slot.Bill != nil {
 		// A user without permission could otherwise spend another tenant's rate, or fill its queue.
-		if err := c.s.rater.Permit(c.forLimiter()); err != nil {
+		if err := c.s.cfg.Limiter.Permit(c.forLimiter()); err != nil {
 			return toStatus(err)
 		}
 		// Reads such as an election's Leader would otherwise queue for the rate without any bound.
@@ -274,8 +263,8 @@ func (c *call) admitKeys(req proto.Message) error {
 func (c *call) admitLeaseWrite(id int64) error {
 	c.slot.Units = 1
 	_, c.slot.Release = c.req.(*pb.LeaseRevokeRequest)
-	if l, ok := c.s.cfg.Leases.(leaseLocator); ok && id != 0 {
-		c.slot.Region = uint64(l.Region(id))
+	if id != 0 {
+		c.slot.Region = uint64(c.s.cfg.Leases.Region(id))
 	}
 	return c.admit(leaseFlow)
 }
@@ -286,10 +275,8 @@ func (c *call) admitWrite(ctx context.Context, r proto.Message, cost int64, inva
 	size := c.s.sizer().write(r)
 	key, ops := firstKey(r)
 	c.slot.Bytes, c.slot.writes, c.slot.grows = int64(size), true, cost > 0
-	if l, ok := c.s.cfg.KV.(regionLocator); ok {
-		c.slot.regions, c.slot.key = l, key
-		c.slot.Region, c.slot.Locator = c.slot.Locate(), &c.slot
-	}
+	c.slot.regions, c.slot.key = c.s.cfg.KV, key
+	c.slot.Region, c.slot.Locator = c.slot.Locate(), &c.slot
 	var err error
 	if invalid == nil && size <= c.s.cfg.MaxRequestBytes {
 		c.slot.Units = int64(max(ops, 1) + size/admission.BytesPerUnit)

@@ -27,9 +27,6 @@ func usesLocks(method string) bool {
 // the context: requests share a watch stream, and with it the permissions of who opened it, when their outgoing metadata
 // are equal there.
 func (s *Server) asSender(ctx context.Context) context.Context {
-	if s.cfg.Auth == nil {
-		return ctx
-	}
 	return s.cfg.Auth.Forward(ctx)
 }
 
@@ -60,10 +57,7 @@ func (s *Server) registerLocks(to grpc.ServiceRegistrar) error {
 	if err != nil {
 		return fmt.Errorf("gateway: client of the lock service: %w", err)
 	}
-	cfg := locks.Config{KV: c, Lease: c, Watcher: c, Logger: s.cfg.Logger, ForCleanup: func(ctx context.Context) context.Context { return ctx }}
-	if s.cfg.Auth != nil {
-		cfg.ForCleanup = s.cfg.Auth.ForwardCleanup
-	}
+	cfg := locks.Config{KV: c, Lease: c, Watcher: c, Logger: s.cfg.Logger, ForCleanup: s.cfg.Auth.ForwardCleanup}
 	s.locks = &lockServices{locks.New(cfg), c}
 	v3lockpb.RegisterLockServer(to, s.locks)
 	v3electionpb.RegisterElectionServer(to, s.locks)

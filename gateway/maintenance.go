@@ -11,19 +11,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// quotaBytesDefault is etcd's quota when none is configured.
-const quotaBytesDefault = 2 << 30
-
 // maintenanceServer is etcd's Maintenance service: what this node says of itself.
 type maintenanceServer struct {
 	s *Server
 	pb.UnsafeMaintenanceServer
-}
-
-// StatusIndexer is a Cluster whose Raft indexes describe only one of a member's groups.
-type StatusIndexer interface {
-	// StatusIndexes returns the indexes for Status, which do not reach the leader's before the member has caught up.
-	StatusIndexes() (committed, applied uint64)
 }
 
 func (m *maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
@@ -32,23 +23,19 @@ func (m *maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 	}
 	c := m.s.cfg.Cluster
 	resp := &pb.StatusResponse{
-		Header:           m.s.header.local(),
-		Version:          version.Version,
-		Leader:           c.Leader(),
-		RaftIndex:        c.RaftIndex(),
-		RaftTerm:         c.RaftTerm(),
-		RaftAppliedIndex: c.RaftAppliedIndex(),
-		IsLearner:        c.IsLearner(),
-		StorageVersion:   c.StorageVersion(),
-		DbSizeQuota:      c.DBSizeQuota(),
-		DowngradeInfo:    &pb.DowngradeInfo{},
+		Header:         m.s.header.local(),
+		Version:        version.Version,
+		Leader:         c.Leader(),
+		RaftTerm:       c.RaftTerm(),
+		IsLearner:      c.IsLearner(),
+		StorageVersion: c.StorageVersion(),
+		DbSizeQuota:    c.DBSizeQuota(),
+		DowngradeInfo:  &pb.DowngradeInfo{},
 	}
-	if x, ok := c.(StatusIndexer); ok {
-		resp.RaftIndex, resp.RaftAppliedIndex = x.StatusIndexes()
-	}
-	resp.DbSize, resp.DbSizeInUse = reportedSize(c)
+	resp.RaftIndex, resp.RaftAppliedIndex = c.StatusIndexes()
+	resp.DbSize, resp.DbSizeInUse = reportedSize(c, m.s.cfg.Disk)
 	if resp.DbSizeQuota == 0 {
-		resp.DbSizeQuota = int64(min(reportedQuota(c), 1<<62)) // infinite on a disk of unknown size
+		resp.DbSizeQuota = int64(min(reportedQuota(c, m.s.cfg.Disk), 1<<62)) // infinite on a disk of unknown size
 	}
 	if resp.Leader == 0 {
 		resp.Errors = append(resp.Errors, rpctypes.ErrNoLeader.Error())
@@ -109,9 +96,6 @@ func (m *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 			}
 		}
 		return resp, nil
-	}
-	if m.s.cfg.Auth == nil {
-		return nil, unavailable("Maintenance.Alarm other than GET")
 	}
 	if err := m.s.check(ctx, asks.admin); err != nil {
 		return nil, toStatus(err)

@@ -42,7 +42,7 @@ func (c *clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (
 		return nil, err
 	}
 	added := &pb.Member{PeerURLs: urls, IsLearner: r.IsLearner}
-	members, err := c.change(ctx, "MemberAdd", func(ctx context.Context, m Membership) (err error) {
+	members, err := c.change(ctx, func(ctx context.Context, m Membership) (err error) {
 		added.ID, err = m.AddMember(ctx, urls, r.IsLearner)
 		return err
 	})
@@ -53,7 +53,7 @@ func (c *clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (
 }
 
 func (c *clusterServer) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
-	members, err := c.change(ctx, "MemberPromote", func(ctx context.Context, m Membership) error { return m.PromoteMember(ctx, r.ID) })
+	members, err := c.change(ctx, func(ctx context.Context, m Membership) error { return m.PromoteMember(ctx, r.ID) })
 	if err != nil {
 		c.s.metrics.promoteFailures.WithLabelValues(failureLabel(err)).Inc()
 		return nil, err
@@ -76,7 +76,7 @@ func (c *clusterServer) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequ
 	if err != nil {
 		return nil, err
 	}
-	members, err := c.change(ctx, "MemberUpdate", func(ctx context.Context, m Membership) error { return m.UpdateMember(ctx, r.ID, urls) })
+	members, err := c.change(ctx, func(ctx context.Context, m Membership) error { return m.UpdateMember(ctx, r.ID, urls) })
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (c *clusterServer) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequ
 }
 
 func (c *clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	members, err := c.change(ctx, "MemberRemove", func(ctx context.Context, m Membership) error { return m.RemoveMember(ctx, r.ID) })
+	members, err := c.change(ctx, func(ctx context.Context, m Membership) error { return m.RemoveMember(ctx, r.ID) })
 	if err != nil {
 		return nil, err
 	}
@@ -109,11 +109,8 @@ func (c *clusterServer) authorizeChange(ctx context.Context) (context.Context, e
 }
 
 // change runs a change for root and returns the members after it.
-func (c *clusterServer) change(ctx context.Context, method string, do func(context.Context, Membership) error) ([]*pb.Member, error) {
+func (c *clusterServer) change(ctx context.Context, do func(context.Context, Membership) error) ([]*pb.Member, error) {
 	cfg := &c.s.cfg
-	if cfg.Membership == nil {
-		return nil, unavailable("Cluster." + method)
-	}
 	ctx, err := c.authorizeChange(ctx)
 	if err != nil {
 		return nil, toStatus(err)

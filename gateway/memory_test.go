@@ -215,11 +215,26 @@ var bulkValue = make([]byte, 64<<10)
 
 func (bulkHistory) CompleteThrough() mvcc.Revision { return 133 }
 func (bulkHistory) Floor() mvcc.Revision           { return 0 }
+func (bulkHistory) Collected() mvcc.Revision       { return 0 }
+func (bulkHistory) TrackIdle() (uint64, bool)      { return 0, false }
+func (bulkHistory) Remote() bool                   { return false }
+func (bulkHistory) Awaited()                       {}
+func (bulkHistory) AwaitedThrough(mvcc.Revision)   {}
+func (bulkHistory) FilterRevoked()                 {}
 func (bulkHistory) Led() bool                      { return true }
 func (bulkHistory) Watched(bool)                   {}
 
-func (bulkHistory) Get(_ context.Context, key []byte, _ mvcc.Revision) (mvcc.Version, bool, error) {
-	return mvcc.Version{Key: key, Value: bulkValue, Mod: 1, Create: 1, Version: 1}, true, nil
+func (bulkHistory) Reachable(mvcc.Span, mvcc.Revision) bool { return true }
+
+// GetLocal fails as if the keys were on another store.
+func (bulkHistory) GetLocal(*watchsvc.Lookup) bool { return false }
+
+func (bulkHistory) GetAll(_ context.Context, lookups []watchsvc.Lookup) error {
+	for i := range lookups {
+		l := &lookups[i]
+		l.Version, l.Found = mvcc.Version{Key: l.Key, Value: bulkValue, Mod: 1, Create: 1, Version: 1}, true
+	}
+	return nil
 }
 
 func (bulkHistory) Events(_ context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {

@@ -120,14 +120,9 @@ func newMetrics(cfg *Config, limits *limits) (*metrics, error) {
 		m.fullHashes, m.snapshots, m.defrags, m.defragging, m.putBytes, m.leases, rangeTime,
 		m.watchSends.response, m.watchSends.perEvent, m.watchSends.control, m.watchSends.progress,
 		m.ranges, m.puts, m.deletes, m.txns, m.sentBytes, m.receivedBytes, m.healthSuccess, m.healthFailures, m.promotions, m.promoteFailures,
-		m.slow, m.failed, m.hashes, m.checks, m.checksTotal, m.clients, durations, &clusterCollector{cluster: cfg.Cluster, auth: cfg.Auth}, &watchCollector{hub: cfg.Watches},
+		m.slow, m.failed, m.hashes, m.checks, m.checksTotal, m.clients, durations, &clusterCollector{cluster: cfg.Cluster, disk: cfg.Disk, auth: cfg.Auth}, &watchCollector{hub: cfg.Watches},
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "etcd_debugging_auth_revision", Help: "The current revision of auth store."},
-			func() float64 {
-				if cfg.Auth == nil {
-					return 0
-				}
-				return float64(cfg.Auth.Revision())
-			}))
+			func() float64 { return float64(cfg.Auth.Revision()) }))
 	err = errors.Join(err, register(cfg.Registry, slices.Concat(limits.collectors(), processCollectors(), silentCollectors(), cfg.Storage.collectors())...))
 	if err != nil {
 		return nil, fmt.Errorf("gateway: %w", err)
@@ -231,6 +226,7 @@ func (m *metrics) countOps(req *pb.TxnRequest, resp *pb.TxnResponse) int {
 
 // clusterCollector shows what the Cluster says at the moment of the scrape.
 type clusterCollector struct {
+	disk    Disk
 	cluster Cluster
 	auth    *auth.Store // may be nil
 	changes leaderChanges
@@ -290,15 +286,13 @@ func (c *clusterCollector) Collect(ch chan<- prometheus.Metric) {
 	if v := c.cluster.ClusterVersion(); v != "" {
 		gauge(descCluster, 1, version.Cluster(v))
 	}
-	gauge(descQuota, reportedQuota(c.cluster))
-	if c.auth != nil {
-		for _, a := range c.auth.Alarms() {
-			gauge(descAlarms, 1, strconv.FormatUint(a.MemberID, 16), a.Alarm.String())
-		}
+	gauge(descQuota, reportedQuota(c.cluster, c.disk))
+	for _, a := range c.auth.Alarms() {
+		gauge(descAlarms, 1, strconv.FormatUint(a.MemberID, 16), a.Alarm.String())
 	}
 	gauge(descCommitted, float64(c.cluster.RaftIndex()))
 	gauge(descApplied, float64(c.cluster.RaftAppliedIndex()))
-	total, inUse := reportedSize(c.cluster)
+	total, inUse := reportedSize(c.cluster, c.disk)
 	gauge(descSize, float64(total))
 	gauge(descInUse, float64(inUse))
 	gauge(descRevision, float64(c.cluster.Revision()))

@@ -37,7 +37,7 @@ func (s *Server) sampleQuorum(ctx context.Context, period time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, period)
 	defer cancel()
 	seen := s.cfg.Cluster.Leader() != 0
-	if !seen && s.cfg.Auth != nil {
+	if !seen {
 		_, err := s.cfg.Auth.ConfirmedFence(ctx)
 		seen = err == nil
 	}

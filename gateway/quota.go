@@ -36,7 +36,7 @@ func cost(r *pb.TxnRequest) int64 {
 
 // fits refuses what does not fit into this member's disk or quota, and raises the alarm by which all members refuse.
 func (s *Server) fits(ctx context.Context, cost int64) error {
-	if cost == 0 || s.cfg.Auth == nil {
+	if cost == 0 {
 		return nil
 	}
 	quota := s.cfg.Cluster.DBSizeQuota()
@@ -65,12 +65,9 @@ const uncollectedQuotas = 2
 // after it at once, and so holds more than its peers ever did until its MVCC GC has run. That may never happen, as when
 // one of its regions has no quorum, so it explains only so much.
 func collectedSize(ctx context.Context, cfg *Config) (int64, error) {
-	var err error
-	if cfg.AwaitCollected != nil {
-		waiting, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
-		defer cancel()
-		err = cfg.AwaitCollected(waiting)
-	}
+	waiting, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
+	defer cancel()
+	err := cfg.AwaitCollected(waiting)
 	size, _ := cfg.Cluster.DBSize()
 	if err == nil || size/uncollectedQuotas >= cfg.Cluster.DBSizeQuota() {
 		return size, nil
@@ -139,8 +136,5 @@ func (s *Server) raiseAlarm(ctx context.Context, why ...zap.Field) bool {
 
 // alarms are those that this node knows.
 func (s *Server) alarms() []*pb.AlarmMember {
-	if s.cfg.Auth == nil {
-		return nil
-	}
 	return s.cfg.Auth.Alarms()
 }

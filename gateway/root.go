@@ -35,7 +35,7 @@ func (s *Server) checkRoot(ctx context.Context, method string, stream bool) erro
 	user, password := metadata.ValueFromIncomingContext(ctx, userMetadata), metadata.ValueFromIncomingContext(ctx, passwordMetadata)
 	switch {
 	case slices.Contains(s.cfg.PasswordMethods, method):
-		if s.cfg.Auth != nil && len(user) == 1 && len(password) == 1 {
+		if len(user) == 1 && len(password) == 1 {
 			return s.cfg.Auth.CheckRootPassword(ctx, user[0], password[0])
 		}
 	case !slices.Contains(s.cfg.LocalMethods, method):
@@ -90,7 +90,7 @@ func refuseStatusPage(w http.ResponseWriter, err error) {
 // isRoot decides whether a page that anyone may read also shows parts of keys. It uses only local state. While
 // authentication is off, every client can read all keys anyway.
 func (s *Server) isRoot(r *http.Request) bool {
-	if g, ok := s.cfg.Guard.(ServingChecker); !s.gate.open.Load() || ok && g.CheckServing() != nil {
+	if !s.gate.open.Load() || s.cfg.Guard.CheckServing() != nil {
 		return false // the users may not be known yet
 	}
 	return s.checkHTTPRoot(r, false) == nil
@@ -105,7 +105,7 @@ func (s *Server) checkHTTPRoot(r *http.Request, required bool) error {
 		client.AuthInfo = credentials.TLSInfo{State: *r.TLS}
 	}
 	ctx, page := peer.NewContext(r.Context(), client), r.Pattern
-	if user, password, ok := r.BasicAuth(); ok && s.cfg.Auth != nil {
+	if user, password, ok := r.BasicAuth(); ok {
 		err := s.cfg.Auth.CheckRootPassword(ctx, user, password)
 		s.audit(ctx, user, page, nil, nil, err)
 		return err

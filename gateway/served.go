@@ -8,9 +8,5 @@ type Served struct {
 
 // Served returns the server's totals.
 func (s *Server) Served() Served {
-	served := Served{Requests: s.requests.Load()}
-	if s.cfg.Watches != nil {
-		served.WatchResponses = int64(s.cfg.Watches.Stats().Responses)
-	}
-	return served
+	return Served{Requests: s.requests.Load(), WatchResponses: int64(s.cfg.Watches.Stats().Responses)}
 }

@@ -154,13 +154,10 @@ func (m *maintenanceServer) orLocal(ctx context.Context, step func(context.Conte
 	if err = m.s.whileQuorum(ctx, step); !errors.Is(err, errNoQuorum) {
 		return false, err
 	}
-	if m.s.cfg.ExportLocal == nil {
-		return false, rpctypes.ErrGRPCNoLeader
-	}
 	return true, nil
 }
 
-// exportedFile implements router.PatientExport and router.ExactExport.
+// exportedFile implements router.Export.
 type exportedFile struct {
 	*dbfile.Writer
 	ctx context.Context
@@ -173,7 +170,7 @@ func (exportedFile) PageTimeout() time.Duration { return snapshotStepTimeout }
 func (f exportedFile) EndedLease(id, remaining int64) error { return f.Lease(id, 0, remaining) }
 
 func (f exportedFile) Begin(rev mvcc.Revision) error {
-	if err := f.Writer.Begin(rev); err != nil || f.cfg.Watches == nil {
+	if err := f.Writer.Begin(rev); err != nil {
 		return err
 	}
 	keys, err := Deletions(f.cfg.Watches, f.cfg.Auth)(f.ctx, rev, snapshotDeletedBytesMax)
@@ -184,10 +181,10 @@ func (f exportedFile) Begin(rev mvcc.Revision) error {
 	return f.Deletions(keys)
 }
 
-// Deletions returns a function that reads the keys that an export's revision deleted (W6). users may be nil.
+// Deletions returns a function that reads the keys that an export's revision deleted (W6).
 func Deletions(hub *watchsvc.Hub, users *auth.Store) func(ctx context.Context, rev mvcc.Revision, bytesMax int) ([][]byte, error) {
 	return func(ctx context.Context, rev mvcc.Revision, bytesMax int) ([][]byte, error) {
-		if users != nil && users.PartialRevision() == rev {
+		if users.PartialRevision() == rev {
 			return nil, errors.New("the cluster was restored without them")
 		}
 		return hub.Deletions(ctx, rev, bytesMax)
@@ -203,7 +200,7 @@ func (m *maintenanceServer) exportCurrent(ctx context.Context, file *dbfile.Writ
 	mctx, cancel := context.WithTimeout(ctx, snapshotStepTimeout)
 	defer cancel()
 	meta.Members, err = cfg.Cluster.Members(mctx, true)
-	if err == nil && cfg.Auth != nil {
+	if err == nil {
 		meta.Auth, err = cfg.Auth.Settings(mctx)
 	}
 	return meta, timeUp(err, mctx, ctx)
@@ -221,9 +218,7 @@ func (m *maintenanceServer) exportLocal(ctx context.Context, file *dbfile.Writer
 		return meta, err
 	}
 	log.Warn("no quorum; the snapshot holds this member's local state and is possibly stale", zap.Int64("revision", rev))
-	if cfg.Auth != nil {
-		meta.Auth = cfg.Auth.LocalSettings()
-	}
+	meta.Auth = cfg.Auth.LocalSettings()
 	meta.Members, err = cfg.Cluster.Members(ctx, false)
 	return meta, err
 }

@@ -60,7 +60,7 @@ func TestSnapshotIsStaleOnlyWithoutQuorum(t *testing.T) {
 			var local, busy atomic.Bool
 			f := start(t, func(c *gateway.Config) {
 				c.Auth, c.SnapshotDir, c.RequestTimeout, c.ElectionTimeout = users, t.TempDir, timeout, timeout/10
-				c.ExportLocal = func(_ context.Context, to router.Export) (int64, error) {
+				c.ExportLocal = func(_ context.Context, to router.Receiver) (int64, error) {
 					local.Store(true)
 					return 2, errors.Join(to.Begin(2), to.Keys([]*mvccpb.KeyValue{{Key: []byte("old"), Value: []byte(value), CreateRevision: 2, ModRevision: 2, Version: 1}}))
 				}

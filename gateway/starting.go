@@ -111,12 +111,7 @@ func (s *Server) Open() {
 	s.gate.release()
 	s.serving.Go(s.watchLeader)
 	s.serving.Go(s.evictStalled)
-	if s.cfg.Auth == nil {
-		return
-	}
-	if d, ok := s.cfg.Cluster.(Disk); ok {
-		s.serving.Go(func() { s.watchDisk(d) })
-	}
+	s.serving.Go(s.watchDisk)
 	if s.cfg.Cluster.DBSizeQuota() > 0 {
 		s.serving.Go(func() { s.watchQuota(size) })
 	}

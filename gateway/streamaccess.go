@@ -10,7 +10,7 @@ import (
 
 // streamAccess authorizes a RangeStream, and ends it when its user loses the permission.
 type streamAccess struct {
-	users *auth.Store // may be nil
+	users *auth.Store
 	req   *pb.RangeRequest
 	// user is remembered, because a token may expire during a stream. It is nil while authentication is off.
 	user atomic.Pointer[string]
@@ -24,9 +24,6 @@ func (s *streamAccess) permit(a asks) error {
 
 // guard wraps the function that sends a chunk.
 func (s *streamAccess) guard(send func(*pb.RangeResponse) error) func(*pb.RangeResponse) error {
-	if s.users == nil {
-		return send
-	}
 	return func(chunk *pb.RangeResponse) error {
 		var user string
 		if name := s.user.Load(); name != nil {

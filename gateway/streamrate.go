@@ -24,20 +24,20 @@ func (m *streamRate) await(ctx context.Context, place *slot, begun bool) error {
 		return nil
 	}
 	turn := &slot{Request: admission.Request{Release: begun}}
-	flow, err := m.s.applyLimits(ctx, m.req, turn)
+	flow := m.s.applyLimits(m.req, turn)
 	if !begun {
 		place.flow = flow
 		place.Weight = turn.Weight
 	}
-	if err != nil || turn.Bill == nil {
-		return err
+	if turn.Bill == nil {
+		return nil
 	}
 	if !begun { // a token may expire during a stream
-		if err := m.s.rater.Permit(ctx); err != nil {
+		if err := m.s.cfg.Limiter.Permit(ctx); err != nil {
 			return err
 		}
 	}
-	err = m.s.limits.enter(ctx, flow, turn)
+	err := m.s.limits.enter(ctx, flow, turn)
 	place.waited += turn.waited
 	if err == nil {
 		m.turn = turn
@@ -52,7 +52,7 @@ func (m *streamRate) count(chunk *pb.RangeResponse) {
 	}
 	m.s.cfg.Limiter.Done(m.req.Key, nil, chunk)
 	if m.turn != nil {
-		measure(m.s.rater, m.turn.Bill, m.req, chunk)
+		measure(m.s.cfg.Limiter, m.turn.Bill, m.req, chunk)
 	}
 }
 

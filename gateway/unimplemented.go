@@ -6,13 +6,6 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// The services of this file are registered, so that clients learn what is missing by name.
-
-// unavailable is the answer of what does not exist yet.
-func unavailable(what string) error {
-	return status.Errorf(codes.Unimplemented, "braid: %s is not available yet", what)
-}
-
 // unknownService answers for services that are not registered at all.
 func unknownService(_ any, stream grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(stream)

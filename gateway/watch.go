@@ -68,9 +68,6 @@ type watchStream struct {
 // Watch serves one stream until the client goes, the node stops, or a leader is required and
 // missing.
 func (w *watchServer) Watch(stream pb.Watch_WatchServer) error {
-	if w.s.cfg.Watches == nil {
-		return unavailable("Watch")
-	}
 	ws := &watchStream{s: w.s, grpc: stream, out: w.s.cfg.Watches.NewStream(), access: newWatchAccess(w.s), due: map[int64]bool{}}
 	defer ws.out.Close()
 	ws.revoker = newWatchRevoker(ws)
@@ -124,9 +121,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		return ws.out.Refuse(ctx, rpctypes.ErrCompacted)
 	}
 	watched := &watchedRange{key: watchKey(r.Key), end: r.RangeEnd, proxied: r.PrevKv && r.ProgressNotify, next: mvcc.Revision(r.StartRevision)}
-	if users := ws.s.cfg.Auth; users != nil {
-		watched.checked = users.Latest()
-	}
+	watched.checked = ws.s.cfg.Auth.Latest()
 	err := ws.access.authorize(ctx, func(a asks) error { return ws.revoker.permit(a, watched) })
 	if err != nil {
 		ws.s.audit(ctx, "", pb.Watch_Watch_FullMethodName, r, nil, err)
@@ -145,7 +140,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 			req.NoDelete = true
 		}
 	}
-	if users := ws.s.cfg.Auth; users != nil && req.Start > 0 && req.Start == users.PartialRevision() &&
+	if req.Start > 0 && req.Start == ws.s.cfg.Auth.PartialRevision() &&
 		len(metadata.ValueFromIncomingContext(ctx, auth.PartialHeader)) == 0 {
 		return ws.out.WatchCompacted(ctx, req)
 	}

@@ -54,9 +54,6 @@ func newWatchAccess(s *Server) *watchAccess {
 
 // authorize checks a new watch. ctx is the stream's.
 func (a *watchAccess) authorize(ctx context.Context, check func(asks) error) error {
-	if a.s.cfg.Auth == nil {
-		return nil
-	}
 	revision, permit := a.s.cfg.Cluster.Revision(), a.s.permitIf(check)
 	fence, err := permit(ctx, 0)
 	if err != nil {

@@ -53,10 +53,7 @@ func (c *watchCollector) Describe(ch chan<- *prometheus.Desc) {
 }
 
 func (c *watchCollector) Collect(ch chan<- prometheus.Metric) {
-	var st watchsvc.Stats
-	if c.hub != nil {
-		st = c.hub.Stats()
-	}
+	st := c.hub.Stats()
 	for _, g := range []struct {
 		desc  *prometheus.Desc
 		value int64

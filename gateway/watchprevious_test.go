@@ -28,17 +28,21 @@ func (h cutOffHistory) await(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (h cutOffHistory) Get(ctx context.Context, key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
-	select {
-	case <-h.healed:
-	default:
-		if string(key) == "a" && watchsvc.IsBrief(ctx) {
-			return mvcc.Version{}, false, &watchsvc.UnreachableError{Err: errors.New("unreachable"), Probe: h.await}
-		} else if string(key) == "a" {
-			return mvcc.Version{}, false, errors.New("no replica is reachable")
+func (h cutOffHistory) GetAll(ctx context.Context, lookups []watchsvc.Lookup) error {
+	for i := range lookups {
+		l := &lookups[i]
+		select {
+		case <-h.healed:
+		default:
+			if string(l.Key) == "a" && watchsvc.IsBrief(ctx) {
+				return &watchsvc.UnreachableError{Err: errors.New("unreachable"), Probe: h.await}
+			} else if string(l.Key) == "a" {
+				return errors.New("no replica is reachable")
+			}
 		}
+		l.Version, l.Found = mvcc.Version{Key: l.Key, Mod: l.At, Create: 1, Version: 1}, true
 	}
-	return mvcc.Version{Key: key, Mod: at, Create: 1, Version: 1}, true, nil
+	return nil
 }
 
 func TestUnreachablePreviousValuesDelayOnlyTheirWatchers(t *testing.T) {
@@ -105,8 +109,8 @@ func TestUnreachablePreviousValuesDelayOnlyTheirWatchers(t *testing.T) {
 // prefetchedHistory has previous values only for a prefetch. Each equals its key.
 type prefetchedHistory struct{ bulkHistory }
 
-func (prefetchedHistory) Get(context.Context, []byte, mvcc.Revision) (mvcc.Version, bool, error) {
-	return mvcc.Version{}, false, errors.New("the value was not prefetched")
+func (prefetchedHistory) GetAll(context.Context, []watchsvc.Lookup) error {
+	return errors.New("the value was not prefetched")
 }
 
 func (prefetchedHistory) GetLocal(l *watchsvc.Lookup) bool {

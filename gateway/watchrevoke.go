@@ -31,7 +31,7 @@ type watchedRange struct {
 }
 
 // watchRevoker cancels the watches of a stream whose user may no longer read their keys. Only the stream's sender uses
-// it, apart from permit. A nil revoker cancels nothing.
+// it, apart from permit.
 type watchRevoker struct {
 	ws *watchStream
 	// user is remembered, because a watch outlives its token.
@@ -41,9 +41,6 @@ type watchRevoker struct {
 }
 
 func newWatchRevoker(ws *watchStream) *watchRevoker {
-	if ws.s.cfg.Auth == nil {
-		return nil
-	}
 	r := &watchRevoker{ws: ws, view: ws.s.cfg.Auth.Latest(), watches: map[int64]*watchedRange{}}
 	r.user.Store(&auth.User{})
 	return r
@@ -67,17 +64,11 @@ func (r *watchRevoker) identify(a asks) error {
 
 // outdated returns a channel that is closed when refresh is due.
 func (r *watchRevoker) outdated() <-chan struct{} {
-	if r == nil {
-		return nil
-	}
 	return r.view.Replaced()
 }
 
 // created takes a watch whose created response has been sent.
 func (r *watchRevoker) created(ctx context.Context, resp *watchsvc.Response, w *watchedRange) error {
-	if r == nil {
-		return nil
-	}
 	w.id = resp.ID
 	if w.next == 0 {
 		w.next = resp.Revision + 1
@@ -96,16 +87,11 @@ func (r *watchRevoker) created(ctx context.Context, resp *watchsvc.Response, w *
 
 // canceled forgets a watch whose cancellation is being sent.
 func (r *watchRevoker) canceled(id int64) {
-	if r != nil {
-		delete(r.watches, id)
-	}
+	delete(r.watches, id)
 }
 
 // admit returns nil if a watch may get its events through a revision, and errWatcherDropped if it has been canceled.
 func (r *watchRevoker) admit(ctx context.Context, w *watchedRange, rev mvcc.Revision) (err error) {
-	if r == nil {
-		return nil
-	}
 	view := r.ws.s.cfg.Auth.Covering(rev)
 	if view == nil {
 		view, err = r.awaitView(ctx, rev)

@@ -1,7 +1,6 @@
 package leasesvc
 
 import (
-	"context"
 	"time"
 
 	"braid/pd/pdpb"
@@ -34,12 +33,6 @@ func (c *Core) ConfirmRegionSoon(region pdpb.RegionID, now time.Duration) bool {
 	return h != nil && !c.exists(h, now+c.o.RegionWindow-c.o.Extend)
 }
 
-// RegionConfirmer is the part of a Cluster that Options.RegionWindow requires.
-type RegionConfirmer interface {
-	// ConfirmRegion reports whether a region existed at some moment after the call. It waits until pd responds.
-	ConfirmRegion(ctx context.Context, region pdpb.RegionID) bool
-}
-
 // confirmRegionLocked asks pd about a region, unless that is under way.
 func (s *Service) confirmRegionLocked(region pdpb.RegionID) {
 	if s.mu.confirmingRegion[region] != nil {
@@ -47,7 +40,7 @@ func (s *Service) confirmRegionLocked(region pdpb.RegionID) {
 	}
 	started := s.goLocked(func() {
 		asked := s.now()
-		exists := s.cfg.Cluster.(RegionConfirmer).ConfirmRegion(s.ctx, region)
+		exists := s.cfg.Cluster.ConfirmRegion(s.ctx, region)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		close(s.mu.confirmingRegion[region])

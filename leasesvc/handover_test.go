@@ -107,8 +107,8 @@ func TestHandover(t *testing.T) {
 			l.leader().Resigned(ledRegion, false)
 			l.elect()
 		}, 20 * time.Second},
-		"older release": {1, func(l *leaders) {
-			l.refuse = errors.New("unknown method")
+		"fetch refused": {1, func(l *leaders) {
+			l.refuse = errors.New("too many requests")
 			transfer(l)
 		}, 20 * time.Second},
 		"renewed after the election": {1, func(l *leaders) {

@@ -109,21 +109,13 @@ func (s *Service) try(a *asked) {
 	s.settleLocked(a, result)
 }
 
-// LoadCounter is the optional part of a Cluster that counts renewals and time-to-live queries as load on the
-// region of the lease's record. CountRequest must not block or call the Service.
-type LoadCounter interface {
-	CountRequest(region pdpb.RegionID, lease int64)
-}
-
 // answerLocked answers a question from the core.
 func (s *Service) answerLocked(q request) (a answer) {
 	d, ok := s.cfg.Store.LeaseHome(q.id)
 	if !ok {
 		return answer{out: Elsewhere}
 	}
-	if c, ok := s.cfg.Cluster.(LoadCounter); ok {
-		c.CountRequest(d.ID, q.id)
-	}
+	s.cfg.Cluster.CountRequest(d.ID, q.id)
 	now := s.now()
 	switch q.kind {
 	case askRemaining:

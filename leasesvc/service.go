@@ -51,6 +51,11 @@ type Cluster interface {
 	Nodes() int
 	// KeepAwake says whether the clock runs for leases of a region here.
 	KeepAwake(region pdpb.RegionID, on bool)
+	// ConfirmRegion reports whether a region existed at some moment after the call. It waits until pd responds.
+	ConfirmRegion(ctx context.Context, region pdpb.RegionID) bool
+	// CountRequest counts a renewal or a time-to-live query as load on the region of the lease's record. It must not
+	// block or call the Service.
+	CountRequest(region pdpb.RegionID, lease int64)
 }
 
 // Prober asks pd for a sign of its quorum.

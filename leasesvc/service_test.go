@@ -87,10 +87,12 @@ func (f *fakeStore) Leases(context.Context) (list []regionpb.Lease, rev mvcc.Rev
 	return list, 7, nil
 }
 
-func (f *fakeStore) Leader(*pdpb.Descriptor) (raftid.StoreID, bool) { return 1, true }
-func (f *fakeStore) Learn(pdpb.RegionID, raftid.StoreID)            {}
-func (f *fakeStore) KeepAwake(pdpb.RegionID, bool)                  {}
-func (f *fakeStore) Nodes() int                                     { return 1 }
+func (f *fakeStore) Leader(*pdpb.Descriptor) (raftid.StoreID, bool)    { return 1, true }
+func (f *fakeStore) Learn(pdpb.RegionID, raftid.StoreID)               {}
+func (f *fakeStore) ConfirmRegion(context.Context, pdpb.RegionID) bool { return true }
+func (f *fakeStore) CountRequest(pdpb.RegionID, int64)                 {}
+func (f *fakeStore) KeepAwake(pdpb.RegionID, bool)                     {}
+func (f *fakeStore) Nodes() int                                        { return 1 }
 func (f *fakeStore) Call(context.Context, raftid.StoreID, []byte) ([]byte, error) {
 	return nil, errors.New("there is one node")
 }

@@ -154,9 +154,9 @@ func (e *enforcer) Active() bool { return e.state.Load() != nil }
 
 func (e *enforcer) Permit(ctx context.Context) error { return e.cfg.Permit(ctx) }
 
-func (e *enforcer) Flow(_ context.Context, key []byte, _ int64) (prefix []byte, weight int64, err error) {
+func (e *enforcer) Flow(key []byte) (prefix []byte, weight int64) {
 	m := e.current().match(key)
-	return m.longest, m.weight, nil
+	return m.longest, m.weight
 }
 
 func (e *enforcer) Rate(key []byte) (admission.Charge, bool) {
