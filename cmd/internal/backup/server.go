@@ -105,7 +105,7 @@ func (s *Server) export(ctx context.Context, out chan<- *backuppb.ExportResponse
 	return status.Error(codes.Aborted, err.Error())
 }
 
-// export implements router.PatientExport and router.ExactExport.
+// export implements router.Export.
 type export struct {
 	server *Server
 	ctx    context.Context

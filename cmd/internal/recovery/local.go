@@ -30,7 +30,7 @@ type Local struct {
 
 // Export sends the keys and leases at the newest revision that the member holds completely, and
 // returns that revision. It needs no quorum. Missing ranges give an *IncompleteError.
-func (l Local) Export(ctx context.Context, to router.Export) (rev mvcc.Revision, err error) {
+func (l Local) Export(ctx context.Context, to router.Receiver) (rev mvcc.Revision, err error) {
 	// Without a leader the stream from pd breaks, and idle replicas no longer know how far they are
 	// complete. The log does.
 	h, err := readHistory(ctx, l.PD, l.PDCommitted)

@@ -48,8 +48,9 @@ func (e *pausedExport) Keys(page []*mvccpb.KeyValue) error {
 	return nil
 }
 
-func (e *pausedExport) Lease(_, _, _ int64) error  { return nil }
-func (e *pausedExport) PageTimeout() time.Duration { return patience }
+func (e *pausedExport) Lease(_, _, _ int64) error   { return nil }
+func (e *pausedExport) EndedLease(_, _ int64) error { return nil }
+func (e *pausedExport) PageTimeout() time.Duration  { return patience }
 
 func (n *testNode) awaitCollected(rev int64) {
 	n.t.Helper()

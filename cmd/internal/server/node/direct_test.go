@@ -10,7 +10,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"braid/mvcc"
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
@@ -47,21 +46,19 @@ func TestDirectTransactions(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name     string
-		level    pdpb.Level
 		compares []*pb.Compare
 		lose     bool
 		calls    int
 		value    string
 		want     string // the values of a, e and z
 	}{
-		{"level 1", pdpb.LevelStatic, nil, false, 0, "1", "101"},
-		{"level 2", pdpb.LevelMembership, nil, false, 0, "1", "101"},
-		{"compares hold", pdpb.LevelDirect, []*pb.Compare{is("a", "1"), is("e", "0")}, false, 1, "2", "202"},
-		{"one compare fails", pdpb.LevelDirect, []*pb.Compare{is("a", "2"), is("z", "1")}, false, 1, "3", "232"},
-		{"response lost", pdpb.LevelDirect, nil, true, 1, "4", "434"},
+		{"no compares", nil, false, 1, "1", "101"},
+		{"compares hold", []*pb.Compare{is("a", "1"), is("e", "0")}, false, 1, "2", "202"},
+		{"one compare fails", []*pb.Compare{is("a", "2"), is("z", "1")}, false, 1, "3", "232"},
+		{"response lost", nil, true, 1, "4", "434"},
 	} {
 		spy := &directSpy{Client: n.n.store.Client, lose: tc.lose}
-		r := router.New(n.n.oracle, spy, router.Options{RequestTimeout: time.Minute, Level: func() pdpb.Level { return tc.level }})
+		r := router.New(n.n.oracle, spy, router.Options{RequestTimeout: time.Minute})
 		resp, err := r.Txn(ctx, &pb.TxnRequest{Compare: tc.compares,
 			Success: []*pb.RequestOp{opPut("z", tc.value), opPut("a", tc.value)}, Failure: []*pb.RequestOp{opPut("e", tc.value)}})
 		if last++; err != nil || resp.Header.Revision != last {

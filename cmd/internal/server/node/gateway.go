@@ -32,7 +32,7 @@ const drainMax = 2 * time.Second
 func (n *Node) newRouter() *router.Router {
 	return router.New(watchedOracle{n.oracle, n.watches}, n.store.Client, router.Options{
 		RequestTimeout: n.requestTimeout(), LocalWait: n.tuning.localWait, PageBytes: n.memory.Page, Scrubbed: n.store.GC.Scrubbed,
-		Level: n.oracle.Level, BulkKeys: n.tuning.bulkKeys, BulkBytes: n.tuning.bulkBytes,
+		BulkKeys: n.tuning.bulkKeys, BulkBytes: n.tuning.bulkBytes,
 		Space: n.store.Disk.Claims(n.users), HoldFence: n.holds.Hold,
 		GetScheduler: n.tuning.getScheduler,
 		OnSharedRead: func(gets int) { n.metrics.sharedGets.Observe(float64(gets)) },
@@ -51,16 +51,21 @@ func (n *Node) startGateway() error {
 	if err != nil {
 		return err
 	}
+	view := &clusterView{n.store.Disk, n}
 	settings := gateway.Config{
-		Auth: n.users, KV: n.router, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Guard: n.standby, Limiter: n.limits, Logger: n.log, Registry: n.registry.All, Storage: n.metrics.storage,
+		Services: gateway.Services{
+			KV: n.router, Leases: n.leases, Watches: n.watches, Auth: n.users, Cluster: view, Membership: n.membership,
+			Disk: n.store.Disk, Health: view, Guard: n.standby, Limiter: n.limits,
+			AwaitCollected: n.store.GC.AwaitCurrent, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
+		},
+		Logger: n.log, Registry: n.registry.All, Storage: n.metrics.storage,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),
 		ServerOptions: append(keepaliveOptions(cfg), traced...), Pprof: cfg.EnablePprof, Cmdline: config.RedactArgs(os.Args), HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
 		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
-		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
-		SnapshotDir: func() string { return scratchDir(n.dataDir, n.cfg) }, SnapshotSpace: n.space.SnapshotBytesMax,
-		ExportLocal: n.exportLocal, DiskHealth: n.disk.Err, DataLost: n.disk.Lost(), AwaitCollected: n.store.GC.AwaitCurrent,
+		ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
+		SnapshotDir: func() string { return scratchDir(n.dataDir, n.cfg) }, SnapshotSpace: n.space.SnapshotBytesMax, DataLost: n.disk.Lost(),
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey, n.usage, n.limits), ConfirmedPages: []string{usage.PagePath},
 		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe, ObserveKey: n.usage.Observe,
 		KeyedMetrics: gateway.KeyedMetrics{

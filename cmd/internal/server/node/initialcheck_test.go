@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"braid/cmd/internal/base/config"
+	"braid/pd/pdpb"
 )
 
 const (
@@ -67,18 +69,20 @@ func TestInitialCheckWaitsForLaggingReplica(t *testing.T) {
 func TestInitialCheckContinuesAfterStart(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	c := newCluster(t, 3, splitAt("m"))
-	n, absent := c.nodes[0], c.nodes[2]
+	c := newCluster(t, 5, threeReplicas)
 	c.start(c.nodes...)
+	d := c.nodes[0].regionOf("z")
+	holders := slices.DeleteFunc(slices.Clone(c.nodes), func(n *testNode) bool { return !d.HasRole(n.n.self, pdpb.Voter) })
+	n, absent := holders[0], holders[1:]
 	n.putApplied("z", "right")
 	n.diverge("z", "wrong")
-	c.stop(absent) // two hashes that differ decide nothing
+	c.stop(absent...) // the region loses its quorum, and PD does not
 	checkAtStart(n.cfg)
 	c.restart(n)
 	if n.countLogs(initialCheckFinished) > 0 || n.countLogs(initialCheckIncomplete) == 0 {
 		t.Fatal("the member does not say that its check is incomplete")
 	}
-	c.start(absent)
+	c.start(absent...)
 	c.eventually("the replica is rebuilt", func() bool { return n.repaired("z", "right") })
 }
 

@@ -82,12 +82,16 @@ func (c forwardingCluster) Leader(d *pdpb.Descriptor) (raftid.StoreID, bool) {
 // meteredGateway serves a second gateway on a node, so that the node's background work is not counted.
 func meteredGateway(t *testing.T, n *Node) (m *workMeter, addr string) {
 	m = &workMeter{Oracle: n.oracle, Client: n.store.Client}
-	r := router.New(m, m, router.Options{RequestTimeout: patience, Level: n.oracle.Level})
+	r := router.New(m, m, router.Options{RequestTimeout: patience})
 	leases := leasesvc.NewService(leasesvc.Config{Store: r, Cluster: forwardingCluster{leaseCluster{n.store, n.host, n.net, n.oracle}}})
 	t.Cleanup(leases.Close)
-	server := mustDo[*gateway.Server](t)(gateway.New(gateway.Config{
-		Auth: n.users, KV: r, Leases: leases, Watches: n.watches, Cluster: &clusterView{n.store.Disk, n}, RequestTimeout: patience,
-	}))
+	view := &clusterView{n.store.Disk, n}
+	services := gateway.Services{
+		KV: r, Leases: leases, Watches: n.watches, Auth: n.users, Cluster: view, Membership: n.membership,
+		Disk: n.store.Disk, Health: view, Guard: n.standby, Limiter: n.limits,
+		AwaitCollected: n.store.GC.AwaitCurrent, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
+	}
+	server := mustDo[*gateway.Server](t)(gateway.New(gateway.Config{Services: services, RequestTimeout: patience}))
 	listener := mustDo[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener, gateway.Port{}) }()

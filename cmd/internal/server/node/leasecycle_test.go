@@ -97,7 +97,7 @@ func TestCallsOfAShortLivedLease(t *testing.T) {
 			id++
 		}
 		calls := &callCounter{Client: n.n.store.Client, oldRecord: tc.oldRecord, oldKeys: tc.oldKeys, calls: map[string]int{}}
-		r := router.New(n.n.oracle, calls, router.Options{RequestTimeout: patience, Level: n.n.oracle.Level})
+		r := router.New(n.n.oracle, calls, router.Options{RequestTimeout: patience})
 		mustDo[mvcc.Revision](t)(r.LeaseGrant(ctx, id, 600))
 		var last int64
 		for _, key := range tc.keys {

@@ -23,6 +23,15 @@ import (
 type heldPrepares struct {
 	*regionclient.Client
 	prepares chan heldPrepare
+	direct   bool
+}
+
+// LeaderStore hides the leaders unless the attempt is to be direct.
+func (s heldPrepares) LeaderStore(d *pdpb.Descriptor) raftid.StoreID {
+	if !s.direct {
+		return 0
+	}
+	return s.Client.LeaderStore(d)
 }
 
 type heldPrepare struct {
@@ -64,13 +73,12 @@ func (s heldPrepares) PrepareDirect(ctx context.Context, store raftid.StoreID, r
 func TestRenewalWaitsForInheritedRevocation(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	for name, level := range map[string]pdpb.Level{"locks first": pdpb.LevelMembership, "direct": pdpb.LevelDirect} {
-		t.Run(name, func(t *testing.T) { testInheritedRevocation(t, level) })
+	for name, direct := range map[string]bool{"locks first": false, "direct": true} {
+		t.Run(name, func(t *testing.T) { testInheritedRevocation(t, direct) })
 	}
 }
 
-// testInheritedRevocation revokes through a router that assumes a cluster version.
-func testInheritedRevocation(t *testing.T, level pdpb.Level) {
+func testInheritedRevocation(t *testing.T, direct bool) {
 	t.Parallel()
 	c := newCluster(t, 3, splitAt("m"), slowElections)
 	limits := store.LockLimits(50*time.Millisecond, 7*time.Second, time.Second)
@@ -96,11 +104,11 @@ func testInheritedRevocation(t *testing.T, level pdpb.Level) {
 	for _, commit := range []bool{false, true} {
 		lease := grant()
 		mustDo[*pb.PutResponse](t)(n.kv.Put(ctx, &pb.PutRequest{Key: []byte("z"), Value: []byte("held"), Lease: lease}))
-		held := heldPrepares{n.n.store.Client, make(chan heldPrepare)}
+		held := heldPrepares{n.n.store.Client, make(chan heldPrepare), direct}
 		revoking, cancel := context.WithCancel(ctx)
 		defer cancel()
 		calls.Go(func() {
-			r := router.New(n.n.oracle, held, router.Options{RequestTimeout: patience, Level: func() pdpb.Level { return level }})
+			r := router.New(n.n.oracle, held, router.Options{RequestTimeout: patience})
 			_, err := r.LeaseRevoke(revoking, lease)
 			t.Logf("the revocation returned %v", err)
 		})
@@ -108,8 +116,8 @@ func testInheritedRevocation(t *testing.T, level pdpb.Level) {
 		for len(prepares) < 2 {
 			select {
 			case p := <-held.prepares:
-				if p.direct != (level == pdpb.LevelDirect) {
-					t.Fatalf("at cluster version %d, direct is %v", level, p.direct)
+				if p.direct != direct {
+					t.Fatalf("direct is %v, want %v", p.direct, direct)
 				}
 				prepares[p.region] = p
 			case <-ctx.Done():

@@ -67,9 +67,7 @@ func (c leaseCluster) Confirm(ctx context.Context, id pdpb.RegionID) (uint64, er
 	}
 }
 
-var _ leasesvc.RegionConfirmer = leaseCluster{}
-
-// ConfirmRegion implements leasesvc.RegionConfirmer.
+// ConfirmRegion implements leasesvc.Cluster.
 func (c leaseCluster) ConfirmRegion(ctx context.Context, id pdpb.RegionID) bool {
 	if !c.order.MultiGroup() {
 		return true // the one region is never replaced
@@ -101,8 +99,7 @@ func leaseOptions(election time.Duration) leasesvc.Options {
 // Nodes implements leasesvc.Cluster.
 func (c leaseCluster) Nodes() int { return c.store.Leaders.Nodes() }
 
-var _ leasesvc.LoadCounter = leaseCluster{}
-
+// CountRequest implements leasesvc.Cluster.
 func (c leaseCluster) CountRequest(region pdpb.RegionID, lease int64) {
 	if r := c.host.Get(region); r != nil && r.Leading() {
 		r.CountRenewal(lease)

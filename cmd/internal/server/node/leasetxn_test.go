@@ -50,7 +50,7 @@ func (s *watchedCalls) Read(ctx context.Context, d pdpb.Descriptor, req *regionp
 
 func (n *testNode) watchedRouter() (*router.Router, *watchedCalls) {
 	calls := &watchedCalls{Client: n.n.store.Client}
-	return router.New(n.n.oracle, calls, router.Options{RequestTimeout: patience, Level: n.n.oracle.Level}), calls
+	return router.New(n.n.oracle, calls, router.Options{RequestTimeout: patience}), calls
 }
 
 func opPutLeased(key string, lease int64) *pb.RequestOp {

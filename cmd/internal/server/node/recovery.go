@@ -22,7 +22,7 @@ func (n *Node) recoverDataDir(ctx context.Context) error {
 }
 
 // exportLocal serves snapshots without a quorum.
-func (n *Node) exportLocal(ctx context.Context, to router.Export) (int64, error) {
+func (n *Node) exportLocal(ctx context.Context, to router.Receiver) (int64, error) {
 	local := recovery.Local{Engine: n.engine, Regions: n.oracle.Regions(), PD: n.wal.Group(raftid.PDGroup)}
 	if status, ok := n.raft.Status(raftid.PDGroup); ok {
 		local.PDCommitted = status.Committed

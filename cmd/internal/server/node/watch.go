@@ -2,8 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"braid/cmd/internal/server/oracle"
@@ -21,10 +19,10 @@ import (
 func (n *Node) openWatches() {
 	n.sources = remote.New(remote.Config{
 		Self: n.self, Order: watchOrder{n.oracle, n.current}, Network: watchNetwork{n.net}, Unfit: n.net.Avoid, Engine: n.engine, Logger: n.log,
-		Level: n.oracle.Level, ElectionTimeout: downAfter(n.cfg), TrackIdle: n.oracle.Client.TrackIdle,
+		ElectionTimeout: downAfter(n.cfg), TrackIdle: n.oracle.Client.TrackIdle,
 	})
 	n.watches = watchsvc.NewHub(watchsvc.Options{
-		History:   n.sources,
+		History:   n.sources.History,
 		Current:   n.current,
 		Demand:    n.demandMark,
 		TakeWoken: n.oracle.Client.TakeWoken,
@@ -58,7 +56,7 @@ func (n *Node) demandMark() {
 // registerWatches serves the watches of stores that lack a replica.
 func (n *Node) registerWatches() {
 	n.net.HandleCall(rpcid.WatchPoll, func(ctx context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-		n.sources.ServePoll(ctx, payload, reply)
+		n.sources.Server.ServePoll(ctx, payload, reply)
 	})
 	for _, method := range remote.ReadMethods() {
 		n.net.HandleCall(transport.Method(method), func(ctx context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
@@ -67,7 +65,7 @@ func (n *Node) registerWatches() {
 					reply(nil, refused)
 					return
 				}
-				reply(n.sources.ServeRead(ctx, method, payload))
+				reply(n.sources.Server.ServeRead(ctx, method, payload))
 			})
 		})
 	}
@@ -87,23 +85,19 @@ type watchNetwork struct{ *transport.Transport }
 func (w watchNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	data, err := w.Transport.Call(ctx, to, transport.Method(method), payload)
-	if errors.Is(err, transport.ErrRefused) {
-		err = fmt.Errorf("%w: %w", remote.ErrRefused, err)
-	}
-	return data, err
+	return w.Transport.Call(ctx, to, transport.Method(method), payload)
 }
 
 // watchedOracle tells the hub of compactions that this node acknowledges: pd's stream may bring
 // the floor a moment later, and a watch that the client starts now must obey it.
 type watchedOracle struct {
-	router.PinningOracle
+	router.Oracle
 	hub *watchsvc.Hub
 }
 
 // Compact implements router.Oracle.
 func (o watchedOracle) Compact(ctx context.Context, rev int64, hash pdpb.CompactHash) (mvcc.Revision, error) {
-	at, err := o.PinningOracle.Compact(ctx, rev, hash)
+	at, err := o.Oracle.Compact(ctx, rev, hash)
 	if err == nil {
 		o.hub.Compacted(mvcc.Revision(rev))
 	}

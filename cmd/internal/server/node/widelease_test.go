@@ -87,7 +87,7 @@ func TestWorkOfALeaseInManyRegions(t *testing.T) {
 	}
 	connect := func(concurrent, pageBytes int64) (*router.Router, *wideCalls) {
 		calls := &wideCalls{watchedCalls: &watchedCalls{Client: n.n.store.Client}, checks: newMeeting(concurrent), attaches: newMeeting(concurrent)}
-		return router.New(n.n.oracle, calls, router.Options{RequestTimeout: patience, Level: n.n.oracle.Level, PageBytes: pageBytes}), calls
+		return router.New(n.n.oracle, calls, router.Options{RequestTimeout: patience, PageBytes: pageBytes}), calls
 	}
 	var lease int64
 	grant := func(t *testing.T, r *router.Router) *pb.TxnRequest {

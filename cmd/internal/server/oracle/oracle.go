@@ -77,7 +77,7 @@ type Config struct {
 	Logger  *zap.Logger
 }
 
-// Oracle implements router.PinningOracle and is safe for concurrent use. The mode can change at any time (V3).
+// Oracle implements router.Oracle and is safe for concurrent use. The mode can change at any time (V3).
 type Oracle struct {
 	*pd.Oracle
 	// Client is idle in single-group mode.
@@ -258,5 +258,5 @@ func (o *Oracle) AppliedIndex() uint64 {
 	return uint64(o.Mark().Cut)
 }
 
-// Pin implements router.PinningOracle.
+// Pin implements router.Oracle.
 func (o *Oracle) Pin() (release func()) { return o.cfg.Pins.Pin(o.Mark().Rev) }

@@ -43,7 +43,7 @@ func newFrontend(s *store) *frontend {
 	opts := router.Options{
 		// Where progress is checked, a timeout must not end a deadlock.
 		RequestTimeout: requestTimeout * time.Duration(max(1, w.aim.patience)),
-		RetryMin:       2 * routerStep, RetryMax: 16 * routerStep, Jitter: w.jitter, Level: currentLevel, Mutants: w.mut.router,
+		RetryMin:       2 * routerStep, RetryMax: 16 * routerStep, Jitter: w.jitter, Mutants: w.mut.router,
 		GetScheduler: getScheduler{f}, OnSharedRead: f.countSharedRead,
 	}
 	if w.aim.productTimers() {
@@ -56,7 +56,7 @@ func newFrontend(s *store) *frontend {
 		opts.PageBytes = 1
 	}
 	client := regionclient.New(regionclient.Config{
-		Self: s.id, Local: localReplicas{f.server, f}, Network: f, Regions: f.Regions, Level: opts.Level, Unfit: s.avoids,
+		Self: s.id, Local: localReplicas{f.server, f}, Network: f, Regions: f.Regions, Unfit: s.avoids,
 		LockTime: opts.RequestTimeout + time.Second, Logger: zap.NewNop(),
 		Go: func(task func(context.Context)) { go task(f.ctx) },
 	})
@@ -133,6 +133,9 @@ func (f *frontend) Compact(context.Context, int64, pdpb.CompactHash) (mvcc.Revis
 func (f *frontend) CompactHash(context.Context, mvcc.Revision) (pdpb.CompactHash, error) {
 	return pdpb.CompactHash{}, errNotSimulated
 }
+
+// Pin has nothing to hold back, because the simulator runs no exports through the router.
+func (f *frontend) Pin() (release func()) { return func() {} }
 
 // requestBy returns the request that has made an attempt.
 func (f *frontend) requestBy(id pdpb.AttemptID) *request { return f.s.w.check.txns.attempts[id].req }

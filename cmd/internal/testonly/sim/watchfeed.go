@@ -11,7 +11,6 @@ import (
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/host"
 	"braid/watchsvc"
 	"braid/watchsvc/remote"
@@ -33,11 +32,11 @@ func (s *store) openHub() {
 		pageBytes = 64 // pages end within revisions
 	}
 	s.sources = remote.New(remote.Config{
-		Level: currentLevel, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Mutants: s.w.mut.sources, Unfit: s.avoids,
+		Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Mutants: s.w.mut.sources, Unfit: s.avoids,
 		TrackIdle: func(id pdpb.RegionID, applied uint64) bool { return s.client.TrackIdle(id, applied) },
 	})
 	s.hub = watchsvc.New(watchsvc.Options{
-		History:   s.sources,
+		History:   s.sources.History,
 		Current:   env.Current,
 		TakeWoken: func() (mvcc.Revision, []uint64) { return s.client.TakeWoken() }, // the client starts later
 		Demand: func() {
@@ -118,7 +117,7 @@ func (e watchEnv) poll(to raftid.StoreID, payload []byte, done func([]byte, erro
 	at := e.s.w.store(to)
 	ctx, cancel := context.WithCancel(context.Background())
 	e.s.post(at, func() {
-		at.sources.ServePoll(ctx, payload, func(b []byte, err error) {
+		at.sources.Server.ServePoll(ctx, payload, func(b []byte, err error) {
 			at.post(e.s, func() {
 				if ctx.Err() == nil {
 					cancel() // the network may duplicate the response
@@ -130,26 +129,15 @@ func (e watchEnv) poll(to raftid.StoreID, payload []byte, done func([]byte, erro
 	return cancel
 }
 
-// Call runs the handler directly, because the only goroutine cannot wait for a packet. Some calls fail, and
-// some are refused as by an older release.
+// Call runs the handler directly, because the only goroutine cannot wait for a packet. Some calls fail.
 func (e watchEnv) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, _ time.Duration) ([]byte, error) {
 	w := e.s.w
 	at := w.store(to)
-	switch {
-	case !at.up || !e.s.admits(at) || !w.connected(e.s.i, at.i) || !w.calm && w.chance(10):
+	if !at.up || !e.s.admits(at) || !w.connected(e.s.i, at.i) || !w.calm && w.chance(10) {
 		return nil, errRemote
-	case method == rpcid.WatchLookup && w.chance(4):
-		return nil, remote.ErrRefused
 	}
 	e.interleave()
-	return at.sources.ServeRead(ctx, method, payload)
-}
-
-func (e watchEnv) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
-	e.s.w.stats.Histories++
-	e.interleave()
-	defer e.interleave()
-	return e.s.engine.Events(ctx, from, to, span, fn)
+	return at.sources.Server.ServeRead(ctx, method, payload)
 }
 
 // EventsBetween lowers a page's limit of index records in the scenarios with small pages, so that some pages are empty.
