@@ -91,7 +91,7 @@ func (s *Server) watchDisk() {
 		if available, full := d.DiskFull(); !full {
 			raised = false
 		} else if !raised || size > before {
-			raised = slices.ContainsFunc(s.alarms(), own) || s.raiseAlarm(ctx, zap.Int64("disk-available-bytes", available))
+			raised = slices.ContainsFunc(s.cfg.Auth.Alarms(), own) || s.raiseAlarm(ctx, zap.Int64("disk-available-bytes", available))
 		}
 	}
 }

@@ -29,6 +29,18 @@ type Health interface {
 	CheckCaughtUp(context.Context) error
 }
 
+// probes serves /health, /livez and /readyz.
+type probes struct {
+	cfg     *Config
+	metrics *metrics
+}
+
+func (p probes) register(mux *http.ServeMux) {
+	mux.HandleFunc("/health", p.serveHealth)
+	p.handleChecks(mux, "livez", p.livez())
+	p.handleChecks(mux, "readyz", p.readyz())
+}
+
 // healthBody is what /health answers.
 type healthBody struct {
 	Health string `json:"health"`
@@ -36,12 +48,12 @@ type healthBody struct {
 }
 
 // serveHealth is etcd's oldest health page: alarms, leader and one read.
-func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
+func (p probes) serveHealth(w http.ResponseWriter, r *http.Request) {
 	if !onlyGet(w, r) {
 		return
 	}
 	h := healthBody{Health: "true"}
-	if reason := s.unhealthy(r); reason != "" {
+	if reason := p.unhealthy(r); reason != "" {
 		h = healthBody{Health: "false", Reason: reason}
 	}
 	body, err := json.Marshal(h)
@@ -50,12 +62,12 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if h.Health != "true" {
-		s.metrics.healthFailures.Inc()
-		s.cfg.Logger.Warn("/health error", zap.ByteString("output", body))
+		p.metrics.healthFailures.Inc()
+		p.cfg.Logger.Warn("/health error", zap.ByteString("output", body))
 		http.Error(w, string(body), http.StatusServiceUnavailable)
 		return
 	}
-	s.metrics.healthSuccess.Inc()
+	p.metrics.healthSuccess.Inc()
 	w.WriteHeader(http.StatusOK)
 	w.Write(body)
 }
@@ -70,10 +82,10 @@ func NotReady() http.Handler {
 }
 
 // unhealthy returns the reason why this member is not healthy, "" when it is.
-func (s *Server) unhealthy(r *http.Request) string {
+func (p probes) unhealthy(r *http.Request) string {
 	excluded := excludedBy(r)
 	serializable := r.URL.Query().Get("serializable") == "true"
-	for _, a := range s.alarms() {
+	for _, a := range p.cfg.Auth.Alarms() {
 		if excluded[a.Alarm.String()] {
 			continue
 		}
@@ -86,32 +98,32 @@ func (s *Server) unhealthy(r *http.Request) string {
 		return "ALARM UNKNOWN"
 	}
 	if serializable {
-		if err := s.localCheck(r.Context()); err != nil {
+		if err := p.localCheck(r.Context()); err != nil {
 			return "RANGE ERROR:" + reasonOf(err)
 		}
 		return ""
 	}
-	if err := s.cfg.Guard.CheckServing(); err != nil {
+	if err := p.cfg.Guard.CheckServing(); err != nil {
 		return "STANDBY ERROR:" + reasonOf(err)
 	}
-	if !s.hasLeader(r.Context()) {
+	if !p.hasLeader(r.Context()) {
 		return "RAFT NO LEADER"
 	}
-	if err := s.cfg.Health.CheckRegions(); err != nil {
+	if err := p.cfg.Health.CheckRegions(); err != nil {
 		return "REGION ERROR:" + err.Error()
 	}
-	if err := s.readCheck(r.Context()); err != nil {
+	if err := p.readCheck(r.Context()); err != nil {
 		return "RANGE ERROR:" + reasonOf(err)
 	}
-	if err := s.catchUpCheck(r.Context()); err != nil {
+	if err := p.catchUpCheck(r.Context()); err != nil {
 		return "REGION ERROR:" + reasonOf(err)
 	}
 	return ""
 }
 
 // hasLeader waits for up to half an election timeout, because a planned transfer leaves a moment without a leader.
-func (s *Server) hasLeader(ctx context.Context) bool {
-	for deadline := time.Now().Add(s.cfg.ElectionTimeout / 2); s.cfg.Cluster.Leader() == 0; time.Sleep(10 * time.Millisecond) {
+func (p probes) hasLeader(ctx context.Context) bool {
+	for deadline := time.Now().Add(p.cfg.ElectionTimeout / 2); p.cfg.Cluster.Leader() == 0; time.Sleep(10 * time.Millisecond) {
 		if ctx.Err() != nil || time.Now().After(deadline) {
 			return false
 		}
@@ -129,36 +141,36 @@ func reasonOf(err error) string {
 	return err.Error()
 }
 
-func (s *Server) catchUpCheck(ctx context.Context) error {
-	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+func (p probes) catchUpCheck(ctx context.Context) error {
+	rctx, cancel := context.WithTimeout(ctx, p.cfg.RequestTimeout)
 	defer cancel()
-	return timeUp(s.cfg.Health.CheckCaughtUp(rctx), rctx, ctx)
+	return timeUp(p.cfg.Health.CheckCaughtUp(rctx), rctx, ctx)
 }
 
 // readyCheck does not depend on any one region: its failure would take all members out of service together.
-func (s *Server) readyCheck(ctx context.Context) error {
-	if err := s.cfg.DiskHealth(); err != nil {
+func (p probes) readyCheck(ctx context.Context) error {
+	if err := p.cfg.DiskHealth(); err != nil {
 		return err
 	}
-	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	rctx, cancel := context.WithTimeout(ctx, p.cfg.RequestTimeout)
 	defer cancel()
-	return timeUp(s.cfg.Health.CheckWritable(rctx), rctx, ctx)
+	return timeUp(p.cfg.Health.CheckWritable(rctx), rctx, ctx)
 }
 
 // readCheck reads a key that cannot exist. When the time is up that says so in etcd's words, whether
 // the router noticed first or this check: they have the same time.
-func (s *Server) readCheck(ctx context.Context) error {
-	if err := s.cfg.DiskHealth(); err != nil {
+func (p probes) readCheck(ctx context.Context) error {
+	if err := p.cfg.DiskHealth(); err != nil {
 		return err
 	}
-	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	rctx, cancel := context.WithTimeout(ctx, p.cfg.RequestTimeout)
 	defer cancel()
-	_, err := s.cfg.KV.Range(rctx, &pb.RangeRequest{KeysOnly: true, Limit: 1})
+	_, err := p.cfg.KV.Range(rctx, &pb.RangeRequest{KeysOnly: true, Limit: 1})
 	return timeUp(err, rctx, ctx)
 }
 
 // localCheck passes while the disk is stalled, because liveness probes use it and a restart does not repair a disk.
-func (s *Server) localCheck(context.Context) error { return s.cfg.Health.ReadLocal() }
+func (p probes) localCheck(context.Context) error { return p.cfg.Health.ReadLocal() }
 
 // check is one of the named checks behind /livez and /readyz.
 type check struct {
@@ -166,34 +178,34 @@ type check struct {
 	run  func(ctx context.Context) error
 }
 
-func (s *Server) livez() []check {
-	return []check{{"serializable_read", s.localCheck}}
+func (p probes) livez() []check {
+	return []check{{"serializable_read", p.localCheck}}
 }
 
-func (s *Server) readyz() []check {
+func (p probes) readyz() []check {
 	return []check{
 		{"data_corruption", func(context.Context) error {
-			for _, a := range s.alarms() {
+			for _, a := range p.cfg.Auth.Alarms() {
 				if a.Alarm == pb.AlarmType_CORRUPT {
 					return fmt.Errorf("alarm activated: %s", a.Alarm)
 				}
 			}
 			return nil
 		}},
-		{"serializable_read", s.localCheck},
-		{"linearizable_read", s.readyCheck},
+		{"serializable_read", p.localCheck},
+		{"linearizable_read", p.readyCheck},
 		{"non_learner", func(context.Context) error {
-			if s.cfg.Cluster.IsLearner() {
+			if p.cfg.Cluster.IsLearner() {
 				return fmt.Errorf("not supported for learner")
 			}
 			return nil
 		}},
-		{"caught_up", s.catchUpCheck},
+		{"caught_up", p.catchUpCheck},
 	}
 }
 
 // handleChecks installs a page for all checks of a kind and one for each of them.
-func (s *Server) handleChecks(mux *http.ServeMux, kind string, checks []check) {
+func (p probes) handleChecks(mux *http.ServeMux, kind string, checks []check) {
 	mux.HandleFunc("/"+kind, func(w http.ResponseWriter, r *http.Request) {
 		excluded := excludedBy(r)
 		wanted := make([]check, 0, len(checks))
@@ -205,18 +217,18 @@ func (s *Server) handleChecks(mux *http.ServeMux, kind string, checks []check) {
 		}
 		if len(excluded) > 0 {
 			// An unknown name is no error, so that probes work across versions.
-			s.cfg.Logger.Debug("some health checks cannot be excluded", zap.Int("unknown", len(excluded)))
+			p.cfg.Logger.Debug("some health checks cannot be excluded", zap.Int("unknown", len(excluded)))
 		}
-		s.serveChecks(w, r, kind, wanted)
+		p.serveChecks(w, r, kind, wanted)
 	})
 	for _, c := range checks {
 		mux.HandleFunc("/"+kind+"/"+c.name, func(w http.ResponseWriter, r *http.Request) {
-			s.serveChecks(w, r, kind, []check{c})
+			p.serveChecks(w, r, kind, []check{c})
 		})
 	}
 }
 
-func (s *Server) serveChecks(w http.ResponseWriter, r *http.Request, kind string, checks []check) {
+func (p probes) serveChecks(w http.ResponseWriter, r *http.Request, kind string, checks []check) {
 	if !onlyGet(w, r) {
 		return
 	}
@@ -230,11 +242,11 @@ func (s *Server) serveChecks(w http.ResponseWriter, r *http.Request, kind string
 		} else {
 			fmt.Fprintf(&report, "[+]%s ok\n", c.name)
 		}
-		s.metrics.checks.WithLabelValues(kind, c.name).Set(value)
-		s.metrics.checksTotal.WithLabelValues(kind, c.name, result).Inc()
+		p.metrics.checks.WithLabelValues(kind, c.name).Set(value)
+		p.metrics.checksTotal.WithLabelValues(kind, c.name, result).Inc()
 	}
 	if failed {
-		s.cfg.Logger.Warn("health check failed", zap.String("path", r.URL.Path), zap.String("reason", report.String()))
+		p.cfg.Logger.Warn("health check failed", zap.String("path", r.URL.Path), zap.String("reason", report.String()))
 		http.Error(w, report.String(), http.StatusServiceUnavailable)
 		return
 	}

@@ -91,9 +91,7 @@ func (s *Server) buildPages(keyed prometheus.Gatherer) http.Handler {
 		all = prometheus.Gatherers{all, keyed}
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("/health", s.serveHealth)
-	s.handleChecks(mux, "livez", s.livez())
-	s.handleChecks(mux, "readyz", s.readyz())
+	probes{&s.cfg, s.metrics}.register(mux)
 	metrics := promhttp.InstrumentMetricHandler(s.cfg.Registry, promhttp.HandlerFor(all, promhttp.HandlerOpts{}))
 	mux.Handle("/metrics", metrics)
 	starting := startingPages(metrics)

@@ -40,7 +40,7 @@ func (m *maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 	if resp.Leader == 0 {
 		resp.Errors = append(resp.Errors, rpctypes.ErrNoLeader.Error())
 	}
-	for _, a := range m.s.alarms() {
+	for _, a := range m.s.cfg.Auth.Alarms() {
 		resp.Errors = append(resp.Errors, a.String())
 	}
 	return resp, nil
@@ -90,7 +90,7 @@ func (m *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 			return nil, toStatus(err)
 		}
 		resp := &pb.AlarmResponse{Header: m.s.header.local()}
-		for _, a := range m.s.alarms() {
+		for _, a := range m.s.cfg.Auth.Alarms() {
 			if r.Alarm == pb.AlarmType_NONE || r.Alarm == a.Alarm {
 				resp.Alarms = append(resp.Alarms, a)
 			}

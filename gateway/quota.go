@@ -96,7 +96,7 @@ func (s *Server) watchQuota(size int64) {
 		}
 		before, quota := size, s.cfg.Cluster.DBSizeQuota()
 		size, _ = s.cfg.Cluster.DBSize()
-		if quota <= 0 || size < quota || size <= before && !undecided || slices.ContainsFunc(s.alarms(), noSpace) {
+		if quota <= 0 || size < quota || size <= before && !undecided || slices.ContainsFunc(s.cfg.Auth.Alarms(), noSpace) {
 			undecided = false
 			continue
 		}
@@ -132,9 +132,4 @@ func (s *Server) raiseAlarm(ctx context.Context, why ...zap.Field) bool {
 		return false
 	}
 	return true
-}
-
-// alarms are those that this node knows.
-func (s *Server) alarms() []*pb.AlarmMember {
-	return s.cfg.Auth.Alarms()
 }

@@ -228,7 +228,7 @@ const (
 )
 
 // largeTypes were over methodsMax before there was a limit, and may only shrink.
-var largeTypes = map[string]int{"raftstore.Group": 109, "gateway.Server": 90}
+var largeTypes = map[string]int{"raftstore.Group": 109}
 
 func checkSizes(files []sourceFile) (problems []string) {
 	methods, commandLines := map[string]int{}, 0
