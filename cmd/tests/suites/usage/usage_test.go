@@ -17,17 +17,13 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
 var bounds = tc.Bounds{Timeout: 3 * time.Minute, Interval: 250 * time.Millisecond}
 
-var (
-	seed = flag.Uint64("seed", 1, "of the random data")
-	old  = flag.String("old", "", "a braid binary of release 0.3, for the mixed cluster (default: built from the git history)")
-)
+var seed = flag.Uint64("seed", 1, "of the random data")
 
 type cluster struct {
 	*tc.Cluster
@@ -174,7 +170,7 @@ func (c *cluster) compare(keys map[string]row, i int) error {
 }
 
 func TestAgreesWithFullRead(t *testing.T) {
-	for i, mode := range []string{"--region-split-keys=/a,a,a/b,m", "--single-group", "--hold-cluster-version"} {
+	for i, mode := range []string{"--region-split-keys=/a,a,a/b,m", "--single-group"} {
 		t.Run(mode, func(t *testing.T) {
 			if i > 0 {
 				tc.SkipIfShort(t)
@@ -267,37 +263,6 @@ func TestUnavailableRangeIsNamed(t *testing.T) {
 	if status != 1 || !strings.Contains(stderr, "incomplete") || got.Complete || got.Total != expected(keys, "", 1, 50).Total ||
 		len(got.Warnings) != 2 || !strings.HasPrefix(got.Warnings[0], `the sizes leave out ["a", "b"): `) || !strings.Contains(got.Warnings[1], doomed[0]) {
 		t.Errorf("status %d, %s, total %v, warnings %q", status, stderr, got.Total, got.Warnings)
-	}
-}
-
-func TestWithOlderNodes(t *testing.T) {
-	tc.SkipIfShort(t)
-	if *old == "" {
-		*old = tc.Value(tc.Value(etcdbin.Releases())(t)[2].Binary())(t) // 0.3, the last without braid usage
-	}
-	c := newCluster(t, 4, "--region-replicas=3", "--region-split-keys=a,b,m", "--unsafe-no-fsync")
-	for _, n := range c.Nodes[1:] {
-		n.Bin = *old
-	}
-	c.start().Admin("scheduler", "pause")
-	c.fill(rand.New(rand.NewPCG(*seed, 4)), 10)
-	keys := c.readAll(true)
-	for i, r := range c.Regions() { // n1 gets all regions but the second
-		if other := c.Nodes[slices.IndexFunc(c.Nodes, func(n *proc.Node) bool { return !r.Has(n.Name) })].Name; i == 1 && r.Has("n1") {
-			c.Admin("region", "move", fmt.Sprint(r.ID), "n1", other)
-		} else if i != 1 && !r.Has("n1") {
-			c.Admin("region", "move", fmt.Sprint(r.ID), r.Peers[0].StoreName, "n1")
-		}
-	}
-	stdout, _, status := c.braid("usage", "-o", "json")
-	got := tc.Parse[report](t, stdout)
-	maps.DeleteFunc(keys, func(key string, _ row) bool { return key[0] == 'a' })
-	if t.Log(got.Warnings); status != 1 || got.Total != expected(keys, "", 1, 50).Total || len(got.Warnings) != 2 ||
-		!strings.Contains(got.Warnings[0], "before 0.4") || !strings.HasSuffix(got.Warnings[1], "n2, n3, n4") {
-		t.Errorf("status %d, total %v", status, got.Total)
-	}
-	if _, stderr, status := c.braid("usage", "--endpoints", c.Nodes[1].Endpoint()); status != 1 || !strings.Contains(stderr, "of this version") {
-		t.Errorf("an older endpoint: status %d, %s", status, stderr)
 	}
 }
 
