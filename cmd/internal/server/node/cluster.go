@@ -85,9 +85,7 @@ func (c *clusterView) RaftIndex() uint64 {
 
 func (c *clusterView) RaftAppliedIndex() uint64 { return c.n.oracle.AppliedIndex() }
 
-var _ gateway.StatusIndexer = (*clusterView)(nil)
-
-// StatusIndexes implements gateway.StatusIndexer. A single group's own indexes already say whether it has caught up.
+// StatusIndexes implements gateway.Cluster. A single group's own indexes already say whether it has caught up.
 func (c *clusterView) StatusIndexes() (committed, applied uint64) {
 	committed, applied = c.RaftIndex(), c.RaftAppliedIndex()
 	if !c.n.oracle.MultiGroup() {
@@ -102,7 +100,7 @@ func (c *clusterView) StatusIndexes() (committed, applied uint64) {
 
 func (c *clusterView) Revision() int64 { return int64(c.n.current()) }
 
-// ReadLocal implements gateway.LocalReader.
+// ReadLocal implements gateway.Health.
 func (c *clusterView) ReadLocal() error {
 	_, _, err := c.n.engine.Get([]byte{0}, c.n.current())
 	return err
@@ -135,13 +133,13 @@ func (c *clusterView) DBSizeQuota() int64     { return max(c.n.cfg.QuotaBytes, 0
 func (c *clusterView) ClusterVersion() string { return clusterVersion }
 func (c *clusterView) StorageVersion() string { return clusterVersion }
 
-// CheckCaughtUp implements gateway.CatchUpChecker.
+// CheckCaughtUp implements gateway.Health.
 func (c *clusterView) CheckCaughtUp(ctx context.Context) error { return c.n.health.CheckCaughtUp(ctx) }
 
-// CheckRegions implements gateway.RegionChecker.
+// CheckRegions implements gateway.Health.
 func (c *clusterView) CheckRegions() error { return c.n.health.Report().Err() }
 
-// CheckWritable implements gateway.RegionChecker.
+// CheckWritable implements gateway.Health.
 func (c *clusterView) CheckWritable(ctx context.Context) error {
 	if _, err := c.n.oracle.ReadPoint(ctx); err != nil {
 		return err
