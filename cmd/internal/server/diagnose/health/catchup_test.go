@@ -30,6 +30,11 @@ func (l *laggard) Alive(s raftid.StoreID) bool { return s == 1 || !l.alone && s 
 func (*laggard) HandleCall(transport.Method, func(context.Context, raftid.StoreID, []byte, func([]byte, error))) {
 }
 
+// Call delivers the monitor's notices to peers that ignore them.
+func (*laggard) Call(context.Context, raftid.StoreID, transport.Method, []byte) ([]byte, error) {
+	return nil, nil
+}
+
 func (l *laggard) monitor() *Monitor {
 	table, d := &pdpb.Cluster{Level: pdpb.LevelMax}, pdpb.Descriptor{ID: 7}
 	for s := range raftid.StoreID(3) {
