@@ -26,11 +26,11 @@ const (
 	Hash         = 66
 	WatchPoll    = 67 // wait for new events
 	WatchHistory = 68 // read a page of past events
-	WatchGet     = 69 // read one previous value
-	Split        = 70
-	Token        = 71 // check an auth token with another member
-	WatchLookup  = 72 // read many previous values
-	TokenIssued  = 79 // announce a new auth token
+	// 69 read one previous value. Release 0.8 still tries it after a refused WatchLookup, so do not reuse it.
+	Split       = 70
+	Token       = 71 // check an auth token with another member
+	WatchLookup = 72 // read many previous values
+	TokenIssued = 79 // announce a new auth token
 )
 
 // Joining and cluster versions (80 to 89).

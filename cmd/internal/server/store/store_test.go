@@ -75,7 +75,7 @@ func newFixture(t *testing.T, mode pdpb.Mode, clusterID uint64, dir string) *fix
 	oc.Network.Start()
 	tasks.Go(f.Run)
 	tasks.Go(func(ctx context.Context) { oracletest.Tick(ctx, o, oc.Host) })
-	f.router = router.New(o, f.Client, router.Options{RequestTimeout: time.Minute, Level: o.Level, Scrubbed: f.GC.Scrubbed})
+	f.router = router.New(o, f.Client, router.Options{RequestTimeout: time.Minute, Scrubbed: f.GC.Scrubbed})
 	var cancel context.CancelFunc
 	f.ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
