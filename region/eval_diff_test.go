@@ -1,6 +1,7 @@
 package region
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -217,6 +218,9 @@ func runDifferential(t *testing.T, seed uint64, gaps bool) (deferred uint64) {
 		for len(got) > 0 {
 			g := got[0]
 			got = got[1:]
+			if limits.TurnKeysMax == TinyLimits.TurnKeysMax && errors.Is(g.err, regionpb.ErrorOf(regionpb.Large)) {
+				continue // it has no place in the order, and the model shows that it left no effect
+			}
 			before := befores[0]
 			befores = befores[1:]
 			model.rev = int64(before)

@@ -5,8 +5,6 @@ import "braid/pd/pdpb"
 // As in a node, replicas, routers and watches use the current formats from the start, and pd's member table follows.
 // The raise is subject to the scenario's faults, so logs also hold entries from before the table, as old ones do.
 
-func currentLevel() pdpb.Level { return pdpb.LevelMax }
-
 // raised reports whether the member table has the current cluster version.
 func (w *World) raised() bool { return w.table != nil && w.table.Level == pdpb.LevelMax }
 
