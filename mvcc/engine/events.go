@@ -180,34 +180,21 @@ func (r reader) events(ctx context.Context, x *indexRange, span mvcc.Span, fn fu
 	return nil
 }
 
-// HashSpan calls fn, in (revision, sub) order, with what etcd's HashKV at revision `at` takes in
-// of span when the store was compacted at floor (0 or -1: never), beginning at revision from; 0
-// is the beginning. It does not matter whether GC has
-// reached the floor yet, as long as it has not passed it. alive says whether a key of the span is
-// alive at `at` by what was walked; records marked IfEmpty count only when none is in the whole store.
+// HashSelected calls fn, in (revision, sub) order from a position on, with what etcd's HashKV at revision `at` takes in
+// of the selected keys when the store was compacted at floor (0 or -1: never). It looks up no other version. It does not
+// matter whether GC has reached the floor yet, as long as it has not passed it. Records marked IfEmpty count only when no
+// key of the whole store is alive at `at`.
 //
 // etcd skips a version at or below the floor unless it is its key's value at `at`; and a tombstone
 // exactly at the floor, which some of its versions kept and others did not.
-func (r reader) HashSpan(ctx context.Context, span mvcc.Span, from, at, floor mvcc.Revision, fn func(*mvcc.HashRecord) error) (alive bool, err error) {
-	return r.hashIndex(ctx, revisions(from, at), span, func([]byte) bool { return true }, at, floor, fn)
-}
-
-// HashSelected is HashSpan from a position within a revision, and for the keys that selected accepts. It looks up no
-// other version.
 func (r reader) HashSelected(ctx context.Context, selected func(key []byte) bool, from mvcc.EventID, at, floor mvcc.Revision, fn func(*mvcc.HashRecord) error) error {
 	x := revisions(from.Rev, at)
 	x.from.Sub = max(from.Sub, 0)
-	_, err := r.hashIndex(ctx, x, mvcc.Span{}, selected, at, floor, fn)
-	return err
-}
-
-func (r reader) hashIndex(ctx context.Context, x *indexRange, span mvcc.Span, selected func(key []byte) bool, at, floor mvcc.Revision,
-	fn func(*mvcc.HashRecord) error) (alive bool, err error) {
 	b := getBuf()
 	defer b.release()
 	var v mvcc.Version
 	var rec mvcc.HashRecord
-	err = r.walkIndex(ctx, x, span, func(versions *pebble.Iterator, rev mvcc.Revision, sub int64, key []byte) error {
+	err := r.walkIndex(ctx, x, mvcc.Span{}, func(versions *pebble.Iterator, rev mvcc.Revision, sub int64, key []byte) error {
 		if !selected(key) {
 			return nil
 		}
@@ -238,20 +225,16 @@ func (r reader) hashIndex(ctx context.Context, x *indexRange, span mvcc.Span, se
 		if v.Sub != sub {
 			return nil // its transaction wrote the key again: the last write is the version
 		}
-		if v.Tombstone() {
-			if rev <= floor {
-				return nil
-			}
-		} else if newest == rev {
-			alive = true
+		if v.Tombstone() && rev <= floor {
+			return nil
 		}
 		rec.SetVersion(&v)
 		return fn(&rec)
 	})
 	if err != nil {
-		return false, fmt.Errorf("engine: hash %v at %d: %w", span, at, err)
+		return fmt.Errorf("engine: hash at %d: %w", at, err)
 	}
-	return alive, nil
+	return nil
 }
 
 // newestAt returns the revision of key's newest version <= at, 0 when there is none.

@@ -125,7 +125,7 @@ func TestFormatsLookAlike(t *testing.T) {
 		digest, err := s.Digest(mvcc.Span{}, h.rev/2, h.rev, func() error { return nil })
 		var stream bytes.Buffer
 		var crc uint32
-		_, hashErr := s.HashSpan(t.Context(), mvcc.Span{}, 0, h.rev, h.rev/2, func(r *mvcc.HashRecord) error {
+		_, hashErr := hashSpan(s.reader, mvcc.Span{}, h.rev, h.rev/2, func(r *mvcc.HashRecord) error {
 			crc = mvcc.HashUpdate(crc, r)
 			return nil
 		})

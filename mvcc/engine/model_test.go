@@ -127,6 +127,15 @@ func commit(t testing.TB, s mvcc.Store, group uint64, events []mvcc.Version, pos
 	}
 }
 
+// hashSpan passes on the hash records of a span, and reports whether any of its keys is alive, as a region's host does.
+func hashSpan(r reader, span mvcc.Span, at, floor mvcc.Revision, fn func(*mvcc.HashRecord) error) (alive bool, err error) {
+	keys, err := r.Count(span, at)
+	if err != nil {
+		return false, err
+	}
+	return keys > 0, r.HashSelected(context.Background(), span.Contains, mvcc.EventID{}, at, floor, fn)
+}
+
 // collect runs MVCC GC on one span, without pauses.
 func collect(ctx context.Context, e *Engine, span mvcc.Span, from, to mvcc.Revision) (mvcc.GCStats, error) {
 	return e.GCRanges(ctx, []mvcc.GCRange{{Span: span, From: from, To: to}}, func() error { return nil })

@@ -43,7 +43,7 @@ func writeKeyTwice(t *testing.T, old bool) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := e.HashSpan(context.Background(), mvcc.Span{}, 0, 2, -1, func(r *mvcc.HashRecord) error {
+	if _, err := hashSpan(e.reader, mvcc.Span{}, 2, -1, func(r *mvcc.HashRecord) error {
 		hashed = append(hashed, r.Sub)
 		return nil
 	}); err != nil {

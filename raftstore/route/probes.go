@@ -9,7 +9,7 @@ import "braid/raftstore/raftid"
 //   - While it does, only a response counts, because an acknowledgement may be a probe interval old.
 //   - A busy peer's responses to calls count too; see Answered.
 //
-// A peer that does not acknowledge, such as a release before 0.5, always gets full probing.
+// A peer that does not acknowledge always gets full probing.
 const (
 	// probeTicks is the interval between probes.
 	probeTicks = 2

@@ -15,7 +15,6 @@ const (
 // end is one store of a pair. It uses its table as the transport does.
 type end struct {
 	*Table
-	old                   bool // a release that neither acknowledges nor omits responses
 	callEvery             int  // steps; 0 for no calls
 	frameEvery            int  // likewise, for messages without a response
 	lost                  bool // what it sends does not arrive
@@ -49,8 +48,8 @@ func (p *pair) send(from int, arrive func()) {
 func (p *pair) probe(i int) {
 	a, b := p.ends[i], p.ends[1-i]
 	twoWay := a.Works(id(1-i), Direct)
-	acknowledges := !a.old && a.Acknowledges(id(1-i))
-	respond := a.old || b.old || a.NeedsResponse(id(1-i))
+	acknowledges := a.Acknowledges(id(1 - i))
+	respond := a.NeedsResponse(id(1 - i))
 	a.overhead++
 	p.send(i, func() {
 		if respond {
@@ -155,8 +154,7 @@ func TestProbingCost(t *testing.T) {
 			e.SetPeerBusy(id(0), true)
 			e.SetPeerBusy(id(1), true)
 		}, 4, 5},
-		"only frames":   {func(e *end) { e.frameEvery = 5 }, 9.6, 10.2},
-		"older release": {func(e *end) { e.old = e.self == id(0) }, 15.9, 16.1},
+		"only frames": {func(e *end) { e.frameEvery = 5 }, 9.6, 10.2},
 	} {
 		messages := 0
 		for seed := range uint64(seeds) {

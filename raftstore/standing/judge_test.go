@@ -176,7 +176,7 @@ func TestDeclaredMemberMayBeFar(t *testing.T) {
 func TestLongElectionTimeout(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
-		timeouts []time.Duration // in milliseconds; zero for a release before 0.8
+		timeouts []time.Duration // in milliseconds; zero until a claim has arrived
 		want     []raftid.StoreID
 	}{
 		{"ten times", []time.Duration{1000, 10000, 1000}, []raftid.StoreID{2}},

@@ -51,9 +51,6 @@ type Member struct {
 	Claim
 }
 
-// FollowsOrder reports whether the member is known to take its election turn from the standings.
-func (m Member) FollowsOrder() bool { return m.ElectionTimeout > 0 }
-
 // Of returns a member's standing. cluster yields all members, including this one.
 func Of(m Member, cluster iter.Seq[Member]) Standing {
 	switch {

@@ -11,7 +11,7 @@ import (
 )
 
 // kindClaim precedes each probe, whose own format has no room left. It carries a flags byte, and the uvarint election
-// timeout in nanoseconds and index of a standing.Claim. Later releases may append to it, and those before 0.8 ignore it.
+// timeout in nanoseconds and index of a standing.Claim. Later releases may append to it.
 const kindClaim Kind = 252
 
 // The flags of a claim.
@@ -55,8 +55,7 @@ func decodeClaim(b []byte) (standing.Claim, error) {
 
 // peerClaim is what a peer last said of itself.
 type peerClaim struct {
-	whole    atomic.Pointer[standing.Claim] // nil for a release before 0.8
-	impaired atomic.Bool                    // according to its probe
+	last atomic.Pointer[standing.Claim] // nil until one arrives
 }
 
 func (p *peer) receiveClaim(payload []byte) error {
@@ -64,7 +63,7 @@ func (p *peer) receiveClaim(payload []byte) error {
 	if err != nil {
 		return err
 	}
-	p.claim.whole.Store(&claim)
+	p.claim.last.Store(&claim)
 	for {
 		highest := p.t.peersIndex.Load()
 		if claim.Index <= highest {
@@ -74,14 +73,14 @@ func (p *peer) receiveClaim(payload []byte) error {
 	}
 }
 
-// forget is for a peer that has restarted, perhaps with other flags or an older release.
-func (c *peerClaim) forget() { c.whole.Store(nil) }
+// forget is for a peer that has restarted, perhaps with other flags.
+func (c *peerClaim) forget() { c.last.Store(nil) }
 
 func (c *peerClaim) load() standing.Claim {
-	if claim := c.whole.Load(); claim != nil {
+	if claim := c.last.Load(); claim != nil {
 		return *claim
 	}
-	return standing.Claim{Impaired: c.impaired.Load()}
+	return standing.Claim{}
 }
 
 // ReportClaim makes probes carry the result of claim, which must not block. It must be called before Start.
@@ -96,15 +95,11 @@ func (t *Transport) SendClaim() {
 	}
 }
 
-// SetProbation makes this store claim that it is impaired, whatever ReportClaim says.
-func (t *Transport) SetProbation(on bool) { t.impaired.Store(on) }
-
-func (t *Transport) ownClaim() (c standing.Claim) {
-	if t.claim != nil {
-		c = t.claim()
+func (t *Transport) ownClaim() standing.Claim {
+	if t.claim == nil {
+		return standing.Claim{}
 	}
-	c.Impaired = c.Impaired || t.impaired.Load()
-	return c
+	return t.claim()
 }
 
 func (p *peer) member() standing.Member {
@@ -140,9 +135,6 @@ func (t *Transport) Standing(store raftid.StoreID) standing.Standing {
 
 // Avoid reports whether requests that have a choice should prefer another store.
 func (t *Transport) Avoid(store raftid.StoreID) bool { return t.Standing(store) != standing.Normal }
-
-// FollowsOrder is standing.Member.FollowsOrder for a store.
-func (t *Transport) FollowsOrder(store raftid.StoreID) bool { return t.member(store).FollowsOrder() }
 
 // Unfit reports whether a store is a last choice for leadership.
 func (t *Transport) Unfit(store raftid.StoreID) bool {

@@ -11,7 +11,6 @@ import (
 	"braid/raftstore/standing"
 )
 
-// The third store reports no claim, like one of 0.7.
 func TestProbesCarryClaims(t *testing.T) {
 	var claim atomic.Pointer[standing.Claim]
 	claim.Store(&standing.Claim{CatchingUp: true, ElectionTimeout: 3 * time.Second, Index: 70})
@@ -20,15 +19,13 @@ func TestProbesCarryClaims(t *testing.T) {
 			tr.ReportClaim(func() standing.Claim { return *claim.Load() })
 		}
 	})
-	a, b, old := nodes[0], nodes[1].cfg.Self, nodes[2].cfg.Self
-	eventually(t, "a store that catches up", func() bool { return a.Standing(b) == standing.CatchingUp && a.Standing(old) == standing.Normal })
-	if timeout := a.Paths()[b].ElectionTimeout; timeout != 3*time.Second || a.HighestIndex() != 70 || !a.FollowsOrder(b) || a.FollowsOrder(old) {
-		t.Errorf("the election timeout is %v and the index %d; the order is followed by %v and %v", timeout, a.HighestIndex(), a.FollowsOrder(b), a.FollowsOrder(old))
+	a, b, plain := nodes[0], nodes[1].cfg.Self, nodes[2].cfg.Self
+	eventually(t, "a store that catches up", func() bool { return a.Standing(b) == standing.CatchingUp && a.Standing(plain) == standing.Normal })
+	if timeout := a.Paths()[b].ElectionTimeout; timeout != 3*time.Second || a.HighestIndex() != 70 {
+		t.Errorf("the election timeout is %v and the index %d", timeout, a.HighestIndex())
 	}
 	claim.Store(&standing.Claim{Declared: true, ElectionTimeout: time.Second, Index: 60})
-	eventually(t, "a last choice, also in the probe's own flag", func() bool {
-		return a.Standing(b) == standing.LastChoice && a.peer(b).claim.impaired.Load()
-	})
+	eventually(t, "a last choice", func() bool { return a.Standing(b) == standing.LastChoice })
 	if a.HighestIndex() != 70 {
 		t.Errorf("the highest index has fallen to %d", a.HighestIndex())
 	}

@@ -69,11 +69,12 @@ func FuzzIncoming(f *testing.F) {
 		p := &peer{t: tr, calls: new(callQueue)}
 		stream := func() *scriptedStream { return &scriptedStream{messages: bytes.Split(b, []byte("|"))} }
 		server := &callServer{t: tr, p: p, ctx: t.Context(), running: map[uint64]context.CancelFunc{}}
-		for _, id := range []uint64{0, 1} {
-			for _, handle := range []func([]byte) error{server.receive, p.takeReplies} {
-				a, _ := (&sequence{id: id}).attach()
-				_ = a.receive(stream(), handle)
+		for _, handle := range []func([]byte) error{server.receive, p.takeReplies} {
+			for _, message := range stream().messages {
+				_ = handle(message)
 			}
+			a, _ := (&sequence{id: 1}).attach()
+			_ = a.receive(stream(), handle)
 		}
 		_, _, _ = decodeProbe(b)
 		_, _ = receiveNumber(stream())

@@ -124,7 +124,7 @@ func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) 
 			return
 		}
 		said = p.say(method, said, err)
-		if p.t.cfg.Metrics.Failed != nil && method != methodLink { // older peers refuse links
+		if p.t.cfg.Metrics.Failed != nil && method != methodLink { // a peer on another route has no link
 			p.t.cfg.Metrics.Failed(p.id)
 		}
 		if time.Since(began) > p.t.cfg.BackoffMax {

@@ -23,7 +23,7 @@ func (t *Transport) Leave(ctx context.Context) error {
 	for id := range *t.peers.Load() {
 		calls.Go(func() {
 			_, err := t.Call(ctx, id, methodLeave, nil)
-			// A call that was not sent went to a peer that is down, or to an older release.
+			// A call that was not sent went to a peer that is down.
 			if ce, ok := errors.AsType[*CallError](err); ok && ce.Sent {
 				mu.Lock()
 				defer mu.Unlock()

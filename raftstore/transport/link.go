@@ -16,8 +16,6 @@ import (
 // A link is a direct connection that carries only small frames: probes, requests to dial back, and Raft's
 // heartbeats, votes and leadership transfers. Data never queues ahead of them, so a narrow network does not look
 // like a failure. The dialer sends a probe every ping interval, and the acceptor responds with its own if asked.
-//
-// Releases before 0.3 refuse the stream as unimplemented. They are reached directly or not at all.
 const (
 	kindProbe    Kind = 254 // a flags byte, then the uvarint ids of route.Table.Missing
 	kindDialBack Kind = 255 // the uvarint token of a tunnel

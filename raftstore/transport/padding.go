@@ -11,8 +11,7 @@ import (
 // directions. Where those are lost, they block the messages behind them, and the path fails like any other (B16).
 
 const (
-	// kindPadding carries a byte that is 1 if the receiver should pad its own messages, and then zeros. Releases
-	// before 0.7 ignore it.
+	// kindPadding carries a byte that is 1 if the receiver should pad its own messages, and then zeros.
 	kindPadding Kind = 253
 	// paddingBytes fill a jumbo frame.
 	paddingBytes = 9 << 10

@@ -177,7 +177,6 @@ func (t *Transport) Complain(slow []raftid.StoreID) {
 
 // takeFlags takes what a probe says about the health of both ends.
 func (p *peer) takeFlags(flags byte) {
-	p.claim.impaired.Store(flags&probeImpaired != 0)
 	p.path.complains.Store(flags&probeComplains != 0)
 	p.path.probed.Store(int64(time.Since(p.t.origin)))
 }

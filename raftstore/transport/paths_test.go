@@ -8,27 +8,32 @@ import (
 	"time"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/standing"
 )
 
 // ignoreMachineLoad keeps a store from counting as busy because other processes delay it. Busy stores say nothing about
 // their paths, and at the tests' ping interval a loaded machine makes every store busy.
 func ignoreMachineLoad(_ int, tr *Transport) { tr.delayMax = math.MaxInt64 }
 
-func TestProbesCarryComplaintsAndProbation(t *testing.T) {
-	nodes := cluster(t, 3, nil, ignoreMachineLoad)
+func TestProbesCarryComplaintsAndImpairment(t *testing.T) {
+	var impaired [3]atomic.Bool
+	nodes := cluster(t, 3, nil, func(i int, tr *Transport) {
+		ignoreMachineLoad(i, tr)
+		tr.ReportClaim(func() standing.Claim { return standing.Claim{Impaired: impaired[i].Load()} })
+	})
 	a, b, c := nodes[0], nodes[1], nodes[2]
 	a.Complain([]raftid.StoreID{b.cfg.Self})
 	eventually(t, "the complaint", func() bool { path := b.Paths()[a.cfg.Self]; return path.Heard && path.Complains && path.RoundTrip > 0 })
 	if c.Paths()[a.cfg.Self].Complains {
 		t.Error("another peer has the complaint too")
 	}
-	b.SetProbation(true)
+	impaired[1].Store(true)
 	eventually(t, "all to find one store unfit", func() bool { return b.LocalUnfit() && a.Unfit(b.cfg.Self) && c.Unfit(b.cfg.Self) })
 	if a.LocalUnfit() || b.Unfit(a.cfg.Self) {
-		t.Error("a store without a probation is unfit")
+		t.Error("a store that is not impaired is unfit")
 	}
-	c.SetProbation(true)
-	eventually(t, "a majority on probation to be fit", func() bool { return !b.LocalUnfit() && !c.LocalUnfit() && !a.Unfit(b.cfg.Self) })
+	impaired[2].Store(true)
+	eventually(t, "an impaired majority to be fit", func() bool { return !b.LocalUnfit() && !c.LocalUnfit() && !a.Unfit(b.cfg.Self) })
 }
 
 func TestPathIsBlockedWhileItsFramesAreStuck(t *testing.T) {

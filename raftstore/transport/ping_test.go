@@ -10,10 +10,10 @@ func TestPingRoundTrip(t *testing.T) {
 		ping []byte
 		want time.Duration // zero: no sample
 	}{
-		"timestamp":     {encodePing(3 * time.Second), 2 * time.Second},
-		"first release": {[]byte{framesVersion, byte(kindPing), 0}, 0},
-		"future":        {encodePing(time.Minute), 0},
-		"negative":      {encodePing(-1), 0},
+		"timestamp":    {encodePing(3 * time.Second), 2 * time.Second},
+		"no timestamp": {[]byte{framesVersion, byte(kindPing), 0}, 0},
+		"future":       {encodePing(time.Minute), 0},
+		"negative":     {encodePing(-1), 0},
 	} {
 		var pong []byte
 		if err := eachFrame(c.ping, func(_ Kind, payload []byte) { pong = encodePong(payload) }); err != nil {

@@ -10,16 +10,15 @@ import (
 	"braid/raftstore/route"
 )
 
-// The flags of a probe. Releases ignore those that they do not know, so older ones respond to every probe.
+// The flags of a probe. Unknown ones are ignored. Release 0.8 also sets 1 << 6, which repeats a part of its claim.
 const (
 	probeStalled      = 1 << 0 // the sender cannot write; see Config.Stalled
 	probeTwoWay       = 1 << 1 // the sender's probes on this link are known to arrive
 	probeDiskFull     = 1 << 2 // see ReportDiskFull
-	probeAcknowledges = 1 << 3 // the sender can write, and receives probes on the other link; since 0.5
-	probeNoResponse   = 1 << 4 // since 0.5
-	probeBusy         = 1 << 5 // see route.Table.Busy; since 0.5
-	probeImpaired     = 1 << 6 // see standing.Claim; since 0.7
-	probeComplains    = 1 << 7 // see Complain; since 0.7
+	probeAcknowledges = 1 << 3 // the sender can write, and receives probes on the other link
+	probeNoResponse   = 1 << 4
+	probeBusy         = 1 << 5 // see route.Table.Busy
+	probeComplains    = 1 << 7 // see Complain
 )
 
 // queueProbe puts the claim first, so that the peer has it by the time that the probe makes this store count as up.
@@ -38,10 +37,6 @@ func (p *peer) probe(flags byte) frame {
 	}
 	if t.routes.busy() {
 		flags |= probeBusy
-	}
-	// Release 0.7 knows no other cause, so it is told of a declared last choice in this way.
-	if own := t.ownClaim(); own.Impaired || own.Declared {
-		flags |= probeImpaired
 	}
 	if p.path.slow.Load() {
 		flags |= probeComplains

@@ -7,18 +7,17 @@ import (
 	"sync"
 
 	"google.golang.org/grpc/mem"
-	"google.golang.org/grpc/metadata"
 )
 
 // A request whose connection breaks has an unknown outcome, which its client would see as an error. So the
 // messages of a request stream form a sequence that continues on the next stream, on any route. Each end keeps what
 // it has sent until the other acknowledges it. No message is lost or delivered twice.
 //
-// Both ends announce this with resumableKey; releases before 0.3 do not. The dialer then sends three numbers: the
-// sequence's id (0 for none), how many messages it has received, and an id for a new sequence. The acceptor responds
-// with its own count plus one, or with 0 if it has started the new one. Every later message begins with its sender's uvarint count, and may have
-// nothing else.
+// The dialer first sends three numbers: the sequence's id (0 for none), how many messages it has received, and an id for
+// a new sequence. The acceptor responds with its own count plus one, or with 0 if it has started the new one. Every
+// later message begins with its sender's uvarint count, and may have nothing else.
 const (
+	// resumableKey is metadata that both ends send, because release 0.8 uses no sequences without it.
 	resumableKey = "braid-resumable"
 
 	// A receiver with nothing to send acknowledges after this much.
@@ -31,11 +30,9 @@ var (
 	errBadAck   = errors.New("transport: invalid acknowledgement")
 )
 
-func resumable(md metadata.MD) bool { return len(md.Get(resumableKey)) > 0 }
-
 // sequence is one end of a request stream and its successors.
 type sequence struct {
-	id   uint64        // 0 if the other end cannot resume
+	id   uint64
 	some chan struct{} // signalled when there may be something to send
 
 	// delivering keeps the last message of an old stream ahead of the first of a new one. It precedes mu.
@@ -136,12 +133,6 @@ func (a *attachment) nextMessage(take func() mem.Buffer) (_ mem.BufferSlice, mor
 	if a.number != a.stream {
 		return nil, false, errReplaced
 	}
-	if a.id == 0 {
-		if b := take(); b != nil {
-			return mem.BufferSlice{b}, false, nil
-		}
-		return nil, false, nil
-	}
 	if a.next < a.acked {
 		return nil, false, errBadAck
 	}
@@ -188,9 +179,6 @@ func (a *attachment) receive(s messageStream, handle func([]byte) error) error {
 
 // unwrap returns false for a bare acknowledgement.
 func (a *attachment) unwrap(b []byte) (_ []byte, ok bool, _ error) {
-	if a.id == 0 {
-		return b, true, nil
-	}
 	count, size := binary.Uvarint(b)
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -56,7 +56,7 @@ func (p *peer) sendCalls() {
 		})
 		cancel()
 		err = errors.Join(err, <-received)
-		if seq.id == 0 || session.Err() != nil || errors.Is(err, errBadAck) || errors.Is(err, errMalformedReply) {
+		if session.Err() != nil || errors.Is(err, errBadAck) || errors.Is(err, errMalformedReply) {
 			seq = nil
 			p.calls.setUp(false)
 		} else {
@@ -70,36 +70,28 @@ func (p *peer) sendCalls() {
 // resumeCalls continues seq on a new stream. If seq is nil or the peer no longer has it, the open calls fail and a
 // new sequence begins.
 func (p *peer) resumeCalls(s grpc.ClientStream, seq *sequence) (*attachment, error) {
-	header, err := s.Header()
+	var id, received uint64
+	var old *attachment
+	if seq != nil {
+		old, received = seq.attach()
+		id = seq.id
+	}
+	next := rand.Uint64() | 1
+	if err := errors.Join(sendNumber(s, id), sendNumber(s, received), sendNumber(s, next)); err != nil {
+		return nil, err
+	}
+	count, err := receiveNumber(s)
 	if err != nil {
 		return nil, err
 	}
-	var id uint64
-	if resumable(header) {
-		var old *attachment
-		var received uint64
-		if seq != nil {
-			old, received = seq.attach()
-			id = seq.id
+	if count > 0 {
+		if old == nil {
+			return nil, errBadAck
 		}
-		next := rand.Uint64() | 1
-		if err := errors.Join(sendNumber(s, id), sendNumber(s, received), sendNumber(s, next)); err != nil {
-			return nil, err
-		}
-		count, err := receiveNumber(s)
-		if err != nil {
-			return nil, err
-		}
-		if count > 0 {
-			if old == nil {
-				return nil, errBadAck
-			}
-			return old, old.resumeAt(count - 1)
-		}
-		id = next
+		return old, old.resumeAt(count - 1)
 	}
 	p.calls.setUp(false)
-	a, _ := (&sequence{id: id, some: p.calls.some}).attach()
+	a, _ := (&sequence{id: next, some: p.calls.some}).attach()
 	return a, nil
 }
 

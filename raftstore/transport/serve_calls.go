@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"braid/internal/cursor"
@@ -48,21 +47,16 @@ type servedCalls struct {
 	server *callServer
 }
 
-func (p *peer) newCallServer(parent context.Context, id uint64) *callServer {
+func (p *peer) newCallServer(id uint64) *callServer {
 	c := &callServer{t: p.t, p: p, some: make(chan struct{}, 1), running: make(map[uint64]context.CancelFunc)}
 	c.seq = &sequence{id: id, some: c.some}
-	c.ctx, c.cancel = context.WithCancel(context.WithValue(parent, callServerKey{}, c))
+	c.ctx, c.cancel = context.WithCancel(context.WithValue(p.session(), callServerKey{}, c))
 	context.AfterFunc(c.ctx, c.notifySent)
 	return c
 }
 
 // attachCalls finds or starts the sequence that a stream belongs to.
 func (p *peer) attachCalls(s grpc.ServerStream) (*callServer, *attachment, error) {
-	if md, _ := metadata.FromIncomingContext(s.Context()); !resumable(md) {
-		c := p.newCallServer(s.Context(), 0)
-		a, _ := c.seq.attach()
-		return c, a, nil
-	}
 	var id, received, next uint64
 	for _, n := range []*uint64{&id, &received, &next} {
 		var err error
@@ -81,7 +75,7 @@ func (p *peer) attachCalls(s grpc.ServerStream) (*callServer, *attachment, error
 		if c != nil {
 			c.cancel()
 		}
-		c, received = p.newCallServer(p.session(), next), 0
+		c, received = p.newCallServer(next), 0
 		p.served.server = c
 	}
 	a, count := c.seq.attach()
@@ -113,7 +107,7 @@ func (t *Transport) serveCalls(p *peer, s grpc.ServerStream) error {
 	}()
 	err = a.receive(s, c.receive)
 	cancel()
-	if c.seq.id == 0 || errors.Is(err, errBadAck) || status.Code(err) == codes.InvalidArgument {
+	if errors.Is(err, errBadAck) || status.Code(err) == codes.InvalidArgument {
 		c.cancel()
 	} else {
 		time.AfterFunc(t.cfg.resumeTimeout(), func() {

@@ -176,7 +176,6 @@ type Transport struct {
 	claim    func() standing.Claim
 
 	origin     time.Time
-	impaired   atomic.Bool   // see SetProbation
 	peersIndex atomic.Uint64 // the highest that a peer has claimed
 
 	ctx     context.Context
