@@ -20,6 +20,7 @@ import (
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/backup/rewind"
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/usageview"
 	"braid/cmd/internal/tools/cli"
@@ -241,7 +242,7 @@ func applyMemberFlags(flags *pflag.FlagSet, o *restore.Options) (string, error) 
 	if err := cfg.Validate(); err != nil {
 		return "", err
 	}
-	o.Cluster = &restore.Cluster{ID: cfg.ClusterID(), Self: raftid.StoreID(cfg.MemberID())}
+	o.Cluster = &datadir.InitialCluster{ID: cfg.ClusterID(), Self: raftid.StoreID(cfg.MemberID())}
 	for _, m := range cfg.Members() {
 		o.Cluster.Founders = append(o.Cluster.Founders, pdpb.Store{ID: raftid.StoreID(m.ID), Name: m.Name, PeerURLs: m.PeerURLs})
 	}

@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/internal/backup/etcddir/etcdfixture"
 	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/pd/pdpb"
 )
 
@@ -55,10 +56,10 @@ func TestRestoreFlags(t *testing.T) {
 	if made, err := filepath.Glob("*.braid"); err != nil || len(made) != 2 {
 		t.Errorf("created %v, %v", made, err)
 	}
-	if r, err := restore.Read("a.braid"); err != nil || r.Cluster == nil || len(r.Cluster.Founders) != 2 {
+	if r, err := datadir.ReadRestored("a.braid"); err != nil || r.Cluster == nil || len(r.Cluster.Founders) != 2 {
 		t.Errorf("recorded %+v, %v; want two founders", r, err)
 	}
-	if r, err := restore.Read("alone.braid"); err != nil || fmt.Sprintf("%q", r.SplitKeys) != `["\x01" "m"]` {
+	if r, err := datadir.ReadRestored("alone.braid"); err != nil || fmt.Sprintf("%q", r.SplitKeys) != `["\x01" "m"]` {
 		t.Errorf("recorded %+v, %v; want two split keys", r, err)
 	}
 }
@@ -75,7 +76,7 @@ func TestWarningAboutRegionReplicas(t *testing.T) {
 		{3, 3, 0, true},  // a fourth member would get every region
 		{6, 5, 0, true},  // a snapshot is never divided
 	} {
-		o := restore.Options{Replicas: c.asked, Cluster: &restore.Cluster{Founders: make([]pdpb.Store, c.members)}}
+		o := restore.Options{Replicas: c.asked, Cluster: &datadir.InitialCluster{Founders: make([]pdpb.Store, c.members)}}
 		var r restore.Result
 		r.Replicas = c.recorded
 		if ignoredReplicas(&o, &r) != c.warns {

@@ -59,7 +59,7 @@ func (p *pair) probe(i int) {
 		if twoWay {
 			b.Probed(id(i), Incoming, nil)
 		}
-		b.Acknowledged(id(i), acknowledges && !b.old)
+		b.Acknowledged(id(i), acknowledges)
 	})
 }
 
@@ -176,7 +176,6 @@ func TestChangingLoadRaisesNoSuspicion(t *testing.T) {
 	for seed := range uint64(100) {
 		p := newPair(seed)
 		p.delay = 1 + p.rng.IntN(2*tickSteps) // round trips of up to half a second
-		p.ends[0].old = p.rng.IntN(5) == 0
 		p.settle()
 		for range 8 {
 			e := p.ends[p.rng.IntN(2)]

@@ -291,7 +291,7 @@ func (r *Recovery) build(ctx context.Context, dir string, generation uint64) err
 		return err
 	}
 	first := r.Plan.FirstRevision
-	restored := &restore.Restored{Restored: pdpb.Restored{ID: generation, Revision: first, Floor: first}}
+	restored := &datadir.Restored{Restored: pdpb.Restored{ID: generation, Revision: first, Floor: first}}
 	// The member's own alarms stay, and so does a standby's fence, which names no member.
 	restored.Settings = slices.DeleteFunc(slices.Clone(r.directory.Settings), func(s pdpb.Setting) bool {
 		a := auth.AlarmOf(s)

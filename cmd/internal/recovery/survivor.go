@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/corruption/repair"
 	"braid/mvcc"
@@ -23,7 +22,7 @@ import (
 type survivor struct {
 	dir       string
 	identity  datadir.Identity
-	restored  restore.Restored // zero if the cluster began empty, or the member joined later
+	restored  datadir.Restored // zero if the cluster began empty, or the member joined later
 	log       *wal.Reader
 	state     *engine.Engine    // a scratch copy
 	positions []region.Position // of the replicas that have state
@@ -42,13 +41,13 @@ func identify(dir string) (*survivor, error) {
 		return nil, fmt.Errorf("%s is not the data directory of a member: it has no %s", dir, datadir.IdentityFile)
 	}
 	s := &survivor{dir: dir, identity: *id}
-	restored, err := restore.Read(dir)
+	restored, err := datadir.ReadRestored(dir)
 	var origin *pdpb.Restored
 	if restored != nil {
 		s.restored, origin = *restored, &restored.Restored
 	}
 	if id.Terms == "" { // not yet started by this release
-		s.identity.Terms = restore.Terms(id.Mode, origin)
+		s.identity.Terms = datadir.Terms(id.Mode, origin)
 	}
 	return s, err
 }

@@ -13,6 +13,7 @@ import (
 
 	"braid/cmd/internal/backup"
 	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -98,7 +99,7 @@ func TestRecoverToBackup(t *testing.T) {
 	intact("at the end")
 
 	recovered(t, Options{Dir: dir, From: []string{other}})
-	if r, err := restore.Read(dir); err != nil || fmt.Sprintf("%s %s", r.SplitKeys, r.AutoSplitKeys) != "[f m t] [f]" {
+	if r, err := datadir.ReadRestored(dir); err != nil || fmt.Sprintf("%s %s", r.SplitKeys, r.AutoSplitKeys) != "[f m t] [f]" {
 		t.Errorf("a recovery in place recorded %+v, %v", r, err)
 	}
 }

@@ -97,9 +97,9 @@ func writeShare(ctx context.Context, b *backup.Reader, w *Writer, o Options, res
 	for i, r := range b.Ranges {
 		end := len(local)
 		if i+1 < len(b.Ranges) {
-			end = res.rangeOf(b.Ranges[i+1].Start)
+			end = res.RangeOf(b.Ranges[i+1].Start)
 		}
-		if slices.Contains(local[res.rangeOf(r.Start):end], true) {
+		if slices.Contains(local[res.RangeOf(r.Start):end], true) {
 			files, total = append(files, i), total+r.Records
 		}
 	}
@@ -107,7 +107,7 @@ func writeShare(ctx context.Context, b *backup.Reader, w *Writer, o Options, res
 		if done++; w.bytes == 0 && o.Progress != nil {
 			o.Progress(done, total)
 		}
-		if !local[res.rangeOf(v.Key)] {
+		if !local[res.RangeOf(v.Key)] {
 			return nil
 		}
 		res.Versions++
@@ -125,7 +125,7 @@ func writeShare(ctx context.Context, b *backup.Reader, w *Writer, o Options, res
 		}
 	}
 	return b.ReadLeases(ctx, func(id int64, rec regionpb.LeaseRecord) error {
-		if !local[res.rangeOf(regionpb.LeasePlace(id))] {
+		if !local[res.RangeOf(regionpb.LeasePlace(id))] {
 			return nil
 		}
 		res.Leases++

@@ -40,7 +40,7 @@ type Import struct {
 // starts over.
 func (im *Import) Run(ctx context.Context) error {
 	dir := im.Dir.Data
-	restored, err := Read(dir)
+	restored, err := datadir.ReadRestored(dir)
 	if err != nil {
 		return err
 	}
@@ -53,9 +53,9 @@ func (im *Import) Run(ctx context.Context) error {
 	if im.Dir.WAL != "" && datadir.Claims(dir, im.Dir.WAL) {
 		return fmt.Errorf("etcd's --wal-dir %s is in a folder that Braid needs: move it to %s, and leave out --wal-dir", im.Dir.WAL, filepath.Join(im.Dir.Member(), "wal"))
 	}
-	if datadir.HasWAL(dir) || exists(dir, StateDir) && !exists(dir, UnfinishedDir) {
+	if datadir.HasWAL(dir) || exists(dir, datadir.StateDir) && !exists(dir, datadir.RestoringDir) {
 		return fmt.Errorf("data directory %s holds etcd's files and a store without %s: bring that file back, or move %s and %s away to import etcd's files",
-			dir, datadir.IdentityFile, im.ownWAL(), StateDir)
+			dir, datadir.IdentityFile, im.ownWAL(), datadir.StateDir)
 	}
 	if err := im.run(ctx); err != nil {
 		return fmt.Errorf("data directory %s was written by etcd and cannot be imported: %w", dir, err)
@@ -79,9 +79,9 @@ func exists(path ...string) bool {
 }
 
 // checkUnchanged refuses to choose between two histories if etcd ran or was restored after the import.
-func (im *Import) checkUnchanged(r *Restored) error {
+func (im *Import) checkUnchanged(r *datadir.Restored) error {
 	advice := fmt.Sprintf("to keep Braid's data, move %s away; to import etcd's, move %s, %s, %s and %s out of %s on every member",
-		im.Dir.Member(), datadir.IdentityFile, fileName, StateDir, im.ownWAL(), im.Dir.Data)
+		im.Dir.Member(), datadir.IdentityFile, datadir.RestoredFile, datadir.StateDir, im.ownWAL(), im.Dir.Data)
 	if r == nil || r.EtcdFingerprint == "" {
 		if exists(im.Dir.Database()) {
 			im.Logger.Warn("ignoring etcd's database in a data directory that is already initialized", zap.String("advice", advice))
@@ -149,7 +149,7 @@ func (im *Import) run(ctx context.Context) error {
 }
 
 // inspect reads the WAL and decides which cluster the directory founds. forced says that it leaves other members out.
-func (im *Import) inspect(ctx context.Context, db *bbolt.DB) (_ *etcddir.Log, _ *Cluster, forced bool, _ error) {
+func (im *Import) inspect(ctx context.Context, db *bbolt.DB) (_ *etcddir.Log, _ *datadir.InitialCluster, forced bool, _ error) {
 	applied, records, err := raftState(db)
 	if err != nil {
 		return nil, nil, false, err
@@ -166,7 +166,7 @@ func (im *Import) inspect(ctx context.Context, db *bbolt.DB) (_ *etcddir.Log, _ 
 		return nil, nil, false, fmt.Errorf(`%w; to use the database alone and lose writes that are only in the WAL, run "braid restore %s --skip-hash-check --data-dir NEW" and start with --data-dir NEW`,
 			err, notation.ShellWord(im.Dir.Database()))
 	}
-	c := &Cluster{ID: log.ClusterID, Self: raftid.StoreID(log.MemberID), Founders: members}
+	c := &datadir.InitialCluster{ID: log.ClusterID, Self: raftid.StoreID(log.MemberID), Founders: members}
 	self := slices.IndexFunc(members, func(m pdpb.Store) bool { return m.ID == c.Self })
 	switch {
 	case self < 0:

@@ -21,6 +21,7 @@ import (
 
 	"braid/cmd/internal/backup/etcddir"
 	"braid/cmd/internal/backup/etcddir/etcdfixture"
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
@@ -61,9 +62,9 @@ func tree(t *testing.T, dir string) map[string]string {
 }
 
 // checkFixture compares a data directory with what etcd held.
-func checkFixture(t *testing.T, dir string, want *pb.RangeResponse, bump int64) *Restored {
+func checkFixture(t *testing.T, dir string, want *pb.RangeResponse, bump int64) *datadir.Restored {
 	t.Helper()
-	r, err := Read(dir)
+	r, err := datadir.ReadRestored(dir)
 	check(t, err)
 	floor := mvcc.Revision(5)
 	if r.RaiseAbove > 0 || bump > 0 {
@@ -72,7 +73,7 @@ func checkFixture(t *testing.T, dir string, want *pb.RangeResponse, bump int64) 
 	if int64(r.Revision) != want.Header.Revision+bump || r.Floor != floor {
 		t.Errorf("revision %d compacted at %d, want %d and %d", r.Revision, r.Floor, want.Header.Revision+bump, floor)
 	}
-	eng, err := engine.Open(engine.Options{Dir: filepath.Join(dir, StateDir)})
+	eng, err := engine.Open(engine.Options{Dir: filepath.Join(dir, datadir.StateDir)})
 	check(t, err)
 	defer eng.Close()
 	var got []*mvccpb.KeyValue
@@ -99,7 +100,7 @@ func checkFixture(t *testing.T, dir string, want *pb.RangeResponse, bump int64) 
 	return r
 }
 
-func checkImport(t *testing.T, im *Import, want *pb.RangeResponse, bump int64) *Restored {
+func checkImport(t *testing.T, im *Import, want *pb.RangeResponse, bump int64) *datadir.Restored {
 	t.Helper()
 	before := tree(t, im.Dir.Member())
 	check(t, im.Run(t.Context()))
@@ -202,7 +203,7 @@ func TestImportFaults(t *testing.T) {
 			}
 		},
 		"store without identity": func(t *testing.T, im *Import, _ *pb.RangeResponse) {
-			check(t, os.Mkdir(filepath.Join(im.Dir.Data, StateDir), 0o700))
+			check(t, os.Mkdir(filepath.Join(im.Dir.Data, datadir.StateDir), 0o700))
 			checkRefusal(t, im, "without identity.json")
 		},
 		"etcd is running": func(t *testing.T, im *Import, _ *pb.RangeResponse) {
@@ -227,11 +228,11 @@ func TestImportFaults(t *testing.T) {
 			checkImport(t, im, want, 0)
 		},
 		"WAL in Braid's folders": func(t *testing.T, im *Import, want *pb.RangeResponse) {
-			im.Dir.WAL = filepath.Join(im.Dir.Data, StateDir)
+			im.Dir.WAL = filepath.Join(im.Dir.Data, datadir.StateDir)
 			check(t, os.Rename(filepath.Join(im.Dir.Member(), "wal"), im.Dir.WAL))
 			checkRefusal(t, im, "is in a folder that Braid needs")
 			im.Dir.WAL = filepath.Join(im.Dir.Data, "wal")
-			check(t, os.Rename(filepath.Join(im.Dir.Data, StateDir), im.Dir.WAL))
+			check(t, os.Rename(filepath.Join(im.Dir.Data, datadir.StateDir), im.Dir.WAL))
 			own := filepath.Join(im.Dir.WAL, "0000000000000001.wal")
 			check(t, os.WriteFile(own, nil, 0o600))
 			checkRefusal(t, im, "without a hyphen")
@@ -245,7 +246,7 @@ func TestImportFaults(t *testing.T) {
 		"torn WAL": func(t *testing.T, im *Import, want *pb.RangeResponse) {
 			editWAL(t, im, func(data []byte) []byte { return data[:bytes.LastIndex(data, []byte("last"))] })
 			check(t, im.Run(t.Context()))
-			if r, err := Read(im.Dir.Data); err != nil || int64(r.Revision) != want.Header.Revision-1 {
+			if r, err := datadir.ReadRestored(im.Dir.Data); err != nil || int64(r.Revision) != want.Header.Revision-1 {
 				t.Errorf("got %+v, %v; want all but the last write", r, err)
 			}
 		},

@@ -10,6 +10,7 @@ import (
 
 	"braid/cmd/internal/backup"
 	"braid/cmd/internal/backup/backuppb"
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
@@ -61,9 +62,9 @@ func TestSplitKeysAddToABackup(t *testing.T) {
 		dir := t.TempDir()
 		_, err := Run(t.Context(), source, dir, Options{SplitKeys: keyList(given), KeepRevision: true})
 		check(t, err)
-		r, err := Read(dir)
+		r, err := datadir.ReadRestored(dir)
 		check(t, err)
-		if got := boundaries(r.Regions([]pdpb.Store{{ID: 1}}, nil, 3)); got != want {
+		if got := boundaries(Regions(r, []pdpb.Store{{ID: 1}}, nil, 3)); got != want {
 			t.Errorf("with %q: boundaries %q, want %q", given, got, want)
 		}
 		for layout, id := range ids {
@@ -76,8 +77,8 @@ func TestSplitKeysAddToABackup(t *testing.T) {
 }
 
 func TestNodeSplitKeysSpareARecoveredLayout(t *testing.T) {
-	r := &Restored{SplitKeys: keyList("c g"), AutoSplitKeys: keyList("g"), Origin: Origin{Recovered: true}}
-	if got := boundaries(r.Regions([]pdpb.Store{{ID: 1}}, keyList("a g"), 3)); got != "c ~g" {
+	r := &datadir.Restored{SplitKeys: keyList("c g"), AutoSplitKeys: keyList("g"), Origin: datadir.Origin{Recovered: true}}
+	if got := boundaries(Regions(r, []pdpb.Store{{ID: 1}}, keyList("a g"), 3)); got != "c ~g" {
 		t.Errorf("boundaries %q", got)
 	}
 }
@@ -87,9 +88,9 @@ func TestSharesMatchTheRegions(t *testing.T) {
 	source, founders := lettersBackup(t), []pdpb.Store{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}, {ID: 5}}
 	for _, self := range founders {
 		dir := t.TempDir()
-		res, err := Run(t.Context(), source, dir, Options{Cluster: &Cluster{Self: self.ID, Founders: founders}, Replicas: 3, SplitKeys: keyList("d e \xa0")})
+		res, err := Run(t.Context(), source, dir, Options{Cluster: &datadir.InitialCluster{Self: self.ID, Founders: founders}, Replicas: 3, SplitKeys: keyList("d e \xa0")})
 		check(t, err)
-		regions := res.Regions(founders, keyList("b i"), 3)
+		regions := Regions(&res.Restored, founders, keyList("b i"), 3)
 		if got, want := boundaries(regions), "b c d e ~g i \xa0"; got != want {
 			t.Fatalf("boundaries %q, want %q", got, want)
 		}
@@ -105,7 +106,7 @@ func TestSharesMatchTheRegions(t *testing.T) {
 				want = append(want, fmt.Sprint("lease ", i+1))
 			}
 		}
-		state, err := engine.Open(engine.Options{Dir: filepath.Join(dir, StateDir)})
+		state, err := engine.Open(engine.Options{Dir: filepath.Join(dir, datadir.StateDir)})
 		check(t, err)
 		check(t, state.Scan(mvcc.Span{}, mvcc.Latest, mvcc.ScanOptions{}, func(v *mvcc.Version) bool { got = append(got, string(v.Key)); return true }))
 		check(t, state.Records(mvcc.RecordLease, mvcc.Span{}, func(k mvcc.RecordKey, _ []byte) bool { got = append(got, fmt.Sprint("lease ", k.ID)); return true }))

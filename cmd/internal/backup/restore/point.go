@@ -73,7 +73,7 @@ func ReadSpan(ctx context.Context, r *repository.Reader, p repository.Point, spa
 		return nil, err
 	}
 	ttls = map[int64]int64{}
-	return ttls, m.leases.each(ctx, m.res.rangeOf, func(id int64, rec regionpb.LeaseRecord) error {
+	return ttls, m.leases.each(ctx, m.res.RangeOf, func(id int64, rec regionpb.LeaseRecord) error {
 		if len(rec.Spans) > 0 {
 			ttls[id] = cmp.Or(rec.TTL, later[id])
 		}
@@ -138,7 +138,7 @@ type merger struct {
 	lease int64
 }
 
-func (m *merger) holds(key []byte) bool { return m.local[m.res.rangeOf(key)] }
+func (m *merger) holds(key []byte) bool { return m.local[m.res.RangeOf(key)] }
 
 func (m *merger) step() {
 	if m.done++; m.done%1024 == 0 && m.o.Progress != nil {
@@ -197,7 +197,7 @@ func (m *merger) write(w *Writer, later iter.Seq2[*repository.Record, error]) er
 	if len(ttls) > 0 { // this depends on how far the repository has grown
 		m.res.distinguish(fmt.Sprint("leases ", ttls))
 	}
-	return m.leases.each(m.ctx, m.res.rangeOf, func(id int64, rec regionpb.LeaseRecord) error {
+	return m.leases.each(m.ctx, m.res.RangeOf, func(id int64, rec regionpb.LeaseRecord) error {
 		if !m.holds(regionpb.LeasePlace(id)) {
 			return nil
 		}

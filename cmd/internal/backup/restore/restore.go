@@ -2,8 +2,8 @@
 // a stopped etcd.
 //
 // Every member of a new store is restored from the same file, and then started as ever: what the file says of keys, with
-// their revisions, versions and history, goes into the state engine, and the rest into Restored, from which the first
-// leader of the placement group makes the cluster. There is no log yet: with the first start it begins.
+// their revisions, versions and history, goes into the state engine, and the rest into datadir.Restored, from which the
+// first leader of the placement group makes the cluster. There is no log yet: with the first start it begins.
 //
 // It works in a folder of the directory, which may be the root of a file system, and moves the parts into place at its
 // end, restored.json last. Until that is there no node starts on them, and a new restore clears them away.
@@ -14,7 +14,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -31,7 +30,6 @@ import (
 	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 )
 
@@ -49,7 +47,7 @@ type Options struct {
 	// SkipHash takes a database file without a checksum, as it lies in an etcd's data directory.
 	SkipHash bool
 	// Cluster is optional. With it, Replicas limits the restore of a backup to this member's ranges; 0 restores all.
-	Cluster  *Cluster
+	Cluster  *datadir.InitialCluster
 	Replicas int
 	// SplitKeys are ascending region boundaries, in addition to those of a backup.
 	SplitKeys [][]byte
@@ -60,7 +58,7 @@ type Options struct {
 
 // Result is what was restored.
 type Result struct {
-	Restored
+	datadir.Restored
 	Versions, Keys, Leases int64
 	// UnknownLeases is how many of the leases got UnknownLeaseTTL.
 	UnknownLeases int64
@@ -71,121 +69,6 @@ type Result struct {
 	// LeasesRetired says that the leases cannot be renewed.
 	LeasesRetired bool
 	Took          time.Duration
-}
-
-// Restored is what a restored directory says of itself besides its keys.
-type Restored struct {
-	pdpb.Restored
-	Settings []pdpb.Setting
-	// SplitKeys are the region boundaries of a recovered cluster or a backup, and those of Options.
-	SplitKeys [][]byte
-	// AutoSplitKeys are those of them that no operator chose, so that the scheduler may remove them.
-	AutoSplitKeys [][]byte
-	Origin
-}
-
-// Origin holds the facts of a restore or an import that constrain a start.
-type Origin struct {
-	// Cluster, if set, replaces the initial cluster flags.
-	Cluster *Cluster `json:",omitempty"`
-	// Replicas is set if the directory holds only the ranges that placement.InitialRegions assigns to this member
-	// for that number of replicas. The cluster must then bootstrap with exactly that placement.
-	Replicas int `json:",omitempty"`
-	// Recovered says that the directory continues a cluster, whose flags are not those of a first start.
-	Recovered bool `json:",omitempty"`
-	// Term is the Raft term from which a restored, recovered or imported cluster continues. It may keep its id, and Patroni
-	// rejects a response whose term is below one that it has seen with that id.
-	Term uint64 `json:",omitempty"`
-	// RaiseAbove, unless 0, makes the cluster raise its revision at its first start. It is the highest revision that the
-	// source is known to have reached, and may differ between members.
-	RaiseAbove mvcc.Revision `json:",omitempty"`
-	// EtcdFingerprint identifies the state of an imported etcd database.
-	EtcdFingerprint string `json:",omitempty"`
-}
-
-// Cluster describes the new cluster and this member of it.
-type Cluster struct {
-	ID       uint64
-	Self     raftid.StoreID
-	Founders []pdpb.Store // by id
-}
-
-// Terms are what all members of a cluster must agree on: one that began with other keys, or numbers its entries
-// differently, must not vote. r is nil for a cluster that began empty. Released builds compare the exact text.
-func Terms(mode string, r *pdpb.Restored) string {
-	terms := mode + " mode"
-	if r != nil && r.ID == standbyID {
-		terms += " as a standby (--standby-of)"
-	} else if r != nil {
-		terms += fromSnapshotTerms + fmt.Sprintf("%x, restored at revision %d and compacted at %d", r.ID, r.Revision, max(r.Floor, 0))
-	}
-	return terms
-}
-
-const fromSnapshotTerms = " from snapshot "
-
-// BeganWithData reports whether Terms are those of a restored, imported or recovered cluster.
-func BeganWithData(terms string) bool { return strings.Contains(terms, fromSnapshotTerms) }
-
-// DescribeTerms words Terms for an operator. Their fixed text calls a recovery a restored snapshot.
-func DescribeTerms(terms string) string {
-	return strings.NewReplacer(fromSnapshotTerms, ", begun by restore or recovery ", ", restored at ", " at ").Replace(terms)
-}
-
-// record is the form of Restored in its file.
-type record struct {
-	Format int
-	pdpb.Restored
-	// Settings are encoded, because names of alarms are no text, and a JSON string would damage them.
-	Settings      []byte
-	SplitKeys     [][]byte `json:",omitempty"`
-	AutoSplitKeys [][]byte `json:",omitempty"`
-	Origin
-}
-
-const (
-	fileName     = datadir.RestoredFile
-	recordFormat = 1
-	// shareFormat is for a record with Replicas. A release that ignored the field would serve missing ranges as empty.
-	// It is also for one with AutoSplitKeys, because release 0.1 cannot decode the descriptors of such regions.
-	shareFormat = 2
-	// StateDir is the folder of the state engine in a data directory.
-	StateDir = datadir.StateDir
-	// UnfinishedDir is the folder of a restore that runs, or was cut short.
-	UnfinishedDir = datadir.RestoringDir
-)
-
-// Read returns what a data directory was restored from, nil if it was not.
-func Read(dir string) (*Restored, error) {
-	data, err := os.ReadFile(filepath.Join(dir, fileName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	var r *Restored
-	if err == nil {
-		r, err = decode(data)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileName), err)
-	}
-	return r, nil
-}
-
-func decode(data []byte) (*Restored, error) {
-	var version struct{ Format int }
-	if err := json.Unmarshal(data, &version); err != nil {
-		return nil, err
-	}
-	if version.Format != recordFormat && version.Format != shareFormat {
-		return nil, fmt.Errorf("it has version %d and this binary reads versions 1 to %d: use the binary that wrote it", version.Format, shareFormat)
-	}
-	var rec record
-	if err := json.Unmarshal(data, &rec); err != nil {
-		return nil, err
-	}
-	d := pdpb.NewDec(rec.Settings)
-	r := &Restored{Restored: rec.Restored, Settings: d.Settings(), SplitKeys: rec.SplitKeys, AutoSplitKeys: rec.AutoSplitKeys, Origin: rec.Origin}
-	return r, d.Done()
 }
 
 // makeRoom looks whether dir, which need not exist, has room for a store. It removes what an unfinished restore left
@@ -202,9 +85,9 @@ func makeRoom(dir string) error {
 	for _, e := range entries {
 		switch name := e.Name(); {
 		case name == "lost+found" || name == "fixtures": // as at a first start
-		case name == UnfinishedDir:
+		case name == datadir.RestoringDir:
 			left = true // the first one in order
-		case name == StateDir && left:
+		case name == datadir.StateDir && left:
 		default:
 			return fmt.Errorf("data directory %s is not empty (%s): name another one, or move it aside", dir, name)
 		}
@@ -217,7 +100,7 @@ func makeRoom(dir string) error {
 
 // discard removes what there is of a restore. Its folder goes last: without it the rest would be somebody's data.
 func discard(dir string) error {
-	for _, name := range []string{fileName, StateDir, UnfinishedDir} {
+	for _, name := range []string{datadir.RestoredFile, datadir.StateDir, datadir.RestoringDir} {
 		if err := errors.Join(os.RemoveAll(filepath.Join(dir, name)), wal.OS.SyncDir(dir)); err != nil {
 			return err
 		}
@@ -253,7 +136,7 @@ func run(dir string, restore func() (*Result, error)) (*Result, error) {
 	case made != ".":
 		err = datadir.InheritOwner(existing, ".", made)
 	default:
-		err = datadir.InheritOwner(dir, ".", StateDir, fileName)
+		err = datadir.InheritOwner(dir, ".", datadir.StateDir, datadir.RestoredFile)
 	}
 	if errors.Is(err, datadir.ErrOwnerKept) {
 		top, _, _ := strings.Cut(made, string(filepath.Separator))
@@ -302,7 +185,7 @@ func runLocked(dir string, restore func() (*Result, error)) (*Result, error) {
 // install lets build create the state engine in a staging folder, and then moves the result into dir.
 func install(dir string, o Options, build func(staging string, res *Result) error) (_ *Result, err error) {
 	datadir.Restrict(dir, cmp.Or(o.Logger, zap.NewNop()))
-	staging := filepath.Join(dir, UnfinishedDir)
+	staging := filepath.Join(dir, datadir.RestoringDir)
 	if err := os.MkdirAll(staging, 0o700); err != nil {
 		return nil, err
 	}
@@ -319,10 +202,10 @@ func install(dir string, o Options, build func(staging string, res *Result) erro
 	if err := build(staging, res); err != nil {
 		return nil, err
 	}
-	if err := write(staging, &res.Restored); err != nil {
+	if err := datadir.WriteRestored(staging, &res.Restored); err != nil {
 		return nil, err
 	}
-	for _, name := range []string{StateDir, fileName} {
+	for _, name := range []string{datadir.StateDir, datadir.RestoredFile} {
 		if err := os.Rename(filepath.Join(staging, name), filepath.Join(dir, name)); err != nil {
 			return nil, err
 		}
@@ -346,27 +229,10 @@ func (res *Result) warn(format string, args ...any) {
 }
 
 // distinguish adds a choice to the id, so that members that chose differently refuse each other.
-func (r *Restored) distinguish(choice string) {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", r.ID, choice))
-	r.ID = idOf(sum[:])
+func (res *Result) distinguish(choice string) {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", res.ID, choice))
+	res.ID = idOf(sum[:])
 }
 
 // idOf turns a SHA-256 into a restore's id, which is never 0.
 func idOf(sum []byte) uint64 { return max(binary.BigEndian.Uint64(sum), 1) }
-
-func write(dir string, r *Restored) error {
-	format := recordFormat
-	if r.Replicas > 0 || len(r.AutoSplitKeys) > 0 {
-		format = shareFormat
-	}
-	data, err := json.MarshalIndent(record{format, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.SplitKeys, r.AutoSplitKeys, r.Origin}, "", "  ")
-	if err != nil {
-		return err
-	}
-	f, err := os.OpenFile(filepath.Join(dir, fileName), os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(append(data, '\n'))
-	return errors.Join(err, f.Sync(), f.Close(), wal.OS.SyncDir(dir))
-}

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
@@ -91,10 +92,10 @@ func TestHistory(t *testing.T) {
 	if res.Revision != 8 || res.Floor != 5 || res.Keys != 2 || res.Versions != 6 {
 		t.Errorf("restored %+v", res)
 	}
-	if r, err := Read(dir); err != nil || r.Restored != res.Restored.Restored {
+	if r, err := datadir.ReadRestored(dir); err != nil || r.Restored != res.Restored.Restored {
 		t.Errorf("it says of itself %+v, %v", r, err)
 	}
-	e, err := engine.Open(engine.Options{Dir: filepath.Join(dir, StateDir), Logger: zap.NewNop()})
+	e, err := engine.Open(engine.Options{Dir: filepath.Join(dir, datadir.StateDir), Logger: zap.NewNop()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +109,7 @@ func TestHistory(t *testing.T) {
 			t.Errorf("revision %d has %v, %v; want %s", rev, got, err, want)
 		}
 	}
-	if _, err := os.Stat(filepath.Join(dir, UnfinishedDir)); !os.IsNotExist(err) {
+	if _, err := os.Stat(filepath.Join(dir, datadir.RestoringDir)); !os.IsNotExist(err) {
 		t.Errorf("the folder of the restore is still there: %v", err)
 	}
 
@@ -248,7 +249,7 @@ func TestSettings(t *testing.T) {
 	if _, err := Run(t.Context(), file, dir, Options{SkipHash: true, Logger: zap.NewNop()}); err != nil {
 		t.Fatal(err)
 	}
-	r, err := Read(dir)
+	r, err := datadir.ReadRestored(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -321,10 +322,10 @@ func TestPlace(t *testing.T) {
 		if after, err := os.Stat(dir); err != nil || !os.SameFile(before, after) {
 			t.Errorf("%s: the directory is another one, which a mount point cannot be: %v", c.has, err)
 		}
-		if r, err := Read(dir); err != nil || r == nil || r.Revision != 2 {
+		if r, err := datadir.ReadRestored(dir); err != nil || r == nil || r.Revision != 2 {
 			t.Errorf("%s: restored %+v, %v", c.has, r, err)
 		}
-		if _, err := os.Stat(filepath.Join(dir, StateDir, "x")); !os.IsNotExist(err) {
+		if _, err := os.Stat(filepath.Join(dir, datadir.StateDir, "x")); !os.IsNotExist(err) {
 			t.Errorf("%s: what was left is still there: %v", c.has, err)
 		}
 	}

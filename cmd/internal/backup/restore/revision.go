@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/recovery/raise"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -42,7 +43,7 @@ func (res *Result) allowForLoss(o Options, newest mvcc.Revision) error {
 
 // Bootstrap returns the revision and the floor with which this founder would start PD. Founders may differ, because only
 // the first proposal in PD's log counts. The regions keep the restored revision, like any that have been idle.
-func (r *Restored) Bootstrap(mode pdpb.Mode, now time.Time) pdpb.Restored {
+func Bootstrap(r *datadir.Restored, mode pdpb.Mode, now time.Time) pdpb.Restored {
 	first := r.Restored
 	if r.RaiseAbove > 0 && mode == pdpb.MultiGroup { // a single group's bootstrap is in no log; see raise.SingleGroup
 		first.Revision = raise.Above(r.RaiseAbove, now)

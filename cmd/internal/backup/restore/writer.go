@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/disk/diskspace"
 	"braid/mvcc"
 	"braid/mvcc/engine"
@@ -54,12 +55,12 @@ func newWriter(id uint64, store mvcc.Store, newBatch func() mvcc.Batch) *Writer 
 }
 
 // Write durably creates the parts of a restored data directory in the empty directory dir.
-func Write(dir string, r *Restored, fill func(*Writer) error) error {
+func Write(dir string, r *datadir.Restored, fill func(*Writer) error) error {
 	res := Result{Restored: *r}
 	if err := res.fill(dir, Options{}, fill); err != nil {
 		return err
 	}
-	return write(dir, r)
+	return datadir.WriteRestored(dir, r)
 }
 
 // fill writes the state engine into staging.
@@ -118,7 +119,7 @@ func (res *Result) createEngine(staging string, o Options, fill func(*engine.Eng
 	if err != nil {
 		return fmt.Errorf("failed to measure the disk: %w", err)
 	}
-	eng, err := engine.Open(engine.Options{Dir: filepath.Join(staging, StateDir), Logger: o.Logger, MemTableBytes: memTableBytes,
+	eng, err := engine.Open(engine.Options{Dir: filepath.Join(staging, datadir.StateDir), Logger: o.Logger, MemTableBytes: memTableBytes,
 		CacheBytes: cacheBytes, TableBytesMax: tableBytes, ReturnFailures: true})
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/testonly/mounttest"
 	"braid/mvcc"
 )
@@ -17,7 +18,7 @@ func TestRestoredFilesSuitTheDisk(t *testing.T) {
 		const capacity = 64 << 20
 		disk := t.TempDir()
 		ns.Tmpfs(disk, capacity)
-		dir := filepath.Join(disk, StateDir)
+		dir := filepath.Join(disk, datadir.StateDir)
 		err := new(Result).fill(disk, Options{}, func(w *Writer) error {
 			random := rand.NewChaCha8([32]byte{})
 			for rev := mvcc.Revision(2); rev < 4000; rev++ {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 )
@@ -26,7 +27,7 @@ func TestWriterDetachesAcrossBatches(t *testing.T) {
 			return nil
 		})
 		check(t, err)
-		eng, err := engine.Open(engine.Options{Dir: filepath.Join(dir, StateDir)})
+		eng, err := engine.Open(engine.Options{Dir: filepath.Join(dir, datadir.StateDir)})
 		check(t, err)
 		got := ""
 		check(t, eng.Attached([]int64{1, 2}, mvcc.Span{}, func(lease int64, key []byte) bool {
@@ -49,7 +50,7 @@ func TestRestoreLeavesNothingToMigrate(t *testing.T) {
 	if !slices.IsSorted(percents) || !slices.Contains(percents, keysPercent) {
 		t.Errorf("the progress was %v", percents)
 	}
-	eng, err := engine.Open(engine.Options{Dir: filepath.Join(dir, StateDir)})
+	eng, err := engine.Open(engine.Options{Dir: filepath.Join(dir, datadir.StateDir)})
 	check(t, err)
 	if eng.Migrated() != 1 {
 		t.Errorf("the migration is at %v", eng.Migrated())

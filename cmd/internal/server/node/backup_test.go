@@ -21,6 +21,7 @@ import (
 	"braid/cmd/internal/backup/etcddir/etcdfixture"
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -168,7 +169,7 @@ func TestRestoreShares(t *testing.T) {
 	to := newCluster(t, 4)
 	var restoredKeys, restoredLeases int64
 	for _, n := range to.nodes {
-		cluster := &restore.Cluster{ID: n.cfg.ClusterID(), Self: raftid.StoreID(n.cfg.MemberID())}
+		cluster := &datadir.InitialCluster{ID: n.cfg.ClusterID(), Self: raftid.StoreID(n.cfg.MemberID())}
 		for _, m := range n.cfg.Members() {
 			cluster.Founders = append(cluster.Founders, pdpb.Store{ID: raftid.StoreID(m.ID), Name: m.Name, PeerURLs: m.PeerURLs})
 		}

@@ -3,6 +3,7 @@ package node
 import (
 	"time"
 
+	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/server/member/peering"
 	"braid/pd"
 	"braid/pd/pdpb"
@@ -17,13 +18,13 @@ func (n *Node) bootstrap() *pd.Bootstrap {
 		return nil
 	}
 	if n.restored != nil {
-		b.Restored, b.Settings = n.restored.Bootstrap(b.Mode, time.Now()), n.restored.Settings
+		b.Restored, b.Settings = restore.Bootstrap(n.restored, b.Mode, time.Now()), n.restored.Settings
 	}
 	switch {
 	case n.initialMode() == pdpb.SingleGroup:
 		b.Regions = []pdpb.Descriptor{peering.InitialPD(&n.identity)}
 	case n.restored != nil:
-		b.Regions = n.restored.Regions(b.Stores, n.cfg.SplitKeys, n.initialReplicas())
+		b.Regions = restore.Regions(n.restored, b.Stores, n.cfg.SplitKeys, n.initialReplicas())
 	default:
 		b.Regions = placement.InitialRegionsOnSets(b.Stores, n.cfg.SplitKeys, n.initialReplicas())
 	}

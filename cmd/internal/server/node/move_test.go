@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
@@ -67,7 +68,7 @@ func (n *testNode) awaitDiscarded(d pdpb.Descriptor) {
 
 // stateBytes is the size of the engine's files.
 func (n *testNode) stateBytes() (size int64) {
-	for _, e := range mustDo[[]os.DirEntry](n.t)(os.ReadDir(filepath.Join(n.cfg.DataDir, restore.StateDir))) {
+	for _, e := range mustDo[[]os.DirEntry](n.t)(os.ReadDir(filepath.Join(n.cfg.DataDir, datadir.StateDir))) {
 		if info, err := e.Info(); err == nil { // else it has just been deleted
 			size += info.Size()
 		}

@@ -16,7 +16,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/disk/dirhandle"
@@ -66,7 +65,7 @@ type Node struct {
 	log      *zap.Logger
 	self     raftid.StoreID
 	cluster  uint64            // the cluster's id; hashing it anew for each answer's header would show in profiles
-	restored *restore.Restored // nil if the data directory was not
+	restored *datadir.Restored // nil if the data directory was not
 	registry *survey.Registry
 	memory   resources.Plan
 	cpus     float64

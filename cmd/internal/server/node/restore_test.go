@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/base/disk/datadir"
 	"braid/mvcc"
 )
 
@@ -176,7 +177,7 @@ func TestRestoreUnlike(t *testing.T) {
 // TestRestoreUnfinished says what is wrong with a directory whose restore was killed.
 func TestRestoreUnfinished(t *testing.T) {
 	n := newCluster(t, 1).nodes[0]
-	for _, dir := range []string{restore.UnfinishedDir, restore.StateDir} {
+	for _, dir := range []string{datadir.RestoringDir, datadir.StateDir} {
 		if err := os.MkdirAll(filepath.Join(n.cfg.DataDir, dir), 0o700); err != nil {
 			t.Fatal(err)
 		}

@@ -32,7 +32,7 @@ func (n *Node) openRestored(ctx context.Context) (err error) {
 	if err := n.importEtcd(ctx); err != nil {
 		return err
 	}
-	if n.restored, err = restore.Read(n.cfg.DataDir); err != nil {
+	if n.restored, err = datadir.ReadRestored(n.cfg.DataDir); err != nil {
 		return err
 	}
 	return n.checkRestoredShare()

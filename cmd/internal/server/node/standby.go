@@ -21,7 +21,7 @@ func prepareStandby(cfg *config.Config) error {
 	if !cfg.Standby.Enabled() {
 		return nil
 	}
-	restored, err := restore.Read(cfg.DataDir)
+	restored, err := datadir.ReadRestored(cfg.DataDir)
 	if err != nil || restored.IsStandby() {
 		return err
 	}

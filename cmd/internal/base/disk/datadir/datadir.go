@@ -1,5 +1,6 @@
-// Package datadir manages a node's data directory: its lock, its permissions, the names of its parts, and the
-// identity file that says whose data it holds. The log and the state engine manage their own folders.
+// Package datadir manages a node's data directory: its lock, its permissions, the names of its parts, the
+// identity file that says whose data it holds, and the file that says what it was restored from. The log and the state
+// engine manage their own folders.
 package datadir
 
 // The parts of a data directory.

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission/admissionpb"
 	"braid/raftstore/raftid"
@@ -20,7 +19,7 @@ const addAdvice = `run "etcdctl member add" and start with --initial-cluster-sta
 
 // Generation names one history of a cluster.
 func Generation(cluster uint64, terms string) string {
-	return fmt.Sprintf("cluster %x in %s", cluster, restore.DescribeTerms(terms))
+	return fmt.Sprintf("cluster %x in %s", cluster, datadir.DescribeTerms(terms))
 }
 
 // CheckGeneration returns why this store must stop (N9, N10), or nil. s is the response of a node of another generation
@@ -52,37 +51,37 @@ func IsFounding(id *datadir.Identity) bool { return id.Joining && len(id.Founder
 
 // IsRestored reports whether a restore or an import made a store's directory.
 func IsRestored(id *datadir.Identity) bool {
-	return restore.BeganWithData(id.Terms) && len(id.Founders) > 0 && len(id.Lineage.Ancestors) == 0
+	return datadir.BeganWithData(id.Terms) && len(id.Founders) > 0 && len(id.Lineage.Ancestors) == 0
 }
 
 // emptyBeside reports whether this store would serve an empty cluster while the founder dialed has the data (N10).
 func emptyBeside(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Status, unwritten bool) bool {
 	_, started := id.Started[dialed]
 	switch {
-	case restore.BeganWithData(id.Terms) || started:
+	case datadir.BeganWithData(id.Terms) || started:
 		return false
 	case !IsFounding(id):
-		return unwritten && restore.BeganWithData(s.GetTerms()) && hasAddress(id, dialed, s)
+		return unwritten && datadir.BeganWithData(s.GetTerms()) && hasAddress(id, dialed, s)
 	case s.GetClusterId() != id.ClusterID:
 		// A founder's id is a hash of its URLs and the token, so a peer that has or remembers such an id shares the
 		// token. With a new token, the operator may be replacing a cluster member by member, which etcd permits.
 		sameToken := raftid.StoreID(s.GetStoreId()) == dialed || s.GetRecipientRun() != nil
-		return hasHistory(s) && hasAddress(id, dialed, s) && (sameToken || restore.BeganWithData(s.Terms))
+		return hasHistory(s) && hasAddress(id, dialed, s) && (sameToken || datadir.BeganWithData(s.Terms))
 	}
 	// A cluster in another mode counts if it knew this member with data. Otherwise only the flags differ.
-	return restore.BeganWithData(s.Terms) || s.RecipientRun != nil
+	return datadir.BeganWithData(s.Terms) || s.RecipientRun != nil
 }
 
 // IsPredecessor reports whether this store is founding an empty cluster, and the node dialed still runs another one at
 // a founder's URL. The store must then wait, or two clusters would serve one list of endpoints.
 func IsPredecessor(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Status) bool {
-	return IsFounding(id) && !restore.BeganWithData(id.Terms) && s.GetClusterId() != id.ClusterID && hasHistory(s) && hasAddress(id, dialed, s)
+	return IsFounding(id) && !datadir.BeganWithData(id.Terms) && s.GetClusterId() != id.ClusterID && hasHistory(s) && hasAddress(id, dialed, s)
 }
 
 // AwaitRestore returns an error if this store is a restored founder, and the sender of s was not restored. The founder
 // then waits instead of giving up, because its presence is what keeps empty founders from serving (N10).
 func AwaitRestore(id *datadir.Identity, s *admissionpb.Status) error {
-	if !id.Joining || !restore.BeganWithData(id.Terms) || restore.BeganWithData(s.GetTerms()) {
+	if !id.Joining || !datadir.BeganWithData(id.Terms) || datadir.BeganWithData(s.GetTerms()) {
 		return nil
 	}
 	return fmt.Errorf("member %s was not restored, and this member was: %s", raftid.StoreID(s.GetStoreId()), GenerationAdvice)
@@ -95,7 +94,7 @@ func IsRival(id *datadir.Identity, to raftid.StoreID, s *admissionpb.Status) boo
 }
 
 func hasHistory(s *admissionpb.Status) bool {
-	return s != nil && (!s.Joining || restore.BeganWithData(s.Terms))
+	return s != nil && (!s.Joining || datadir.BeganWithData(s.Terms))
 }
 
 // ShareURL reports whether two lists have a URL in common.

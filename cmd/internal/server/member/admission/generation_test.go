@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission/admissionpb"
 	"braid/pd/pdpb"
@@ -17,7 +16,7 @@ import (
 // recovered returns what an offline recovery makes of a member.
 func recovered(old *datadir.Identity, generation uint64) *datadir.Identity {
 	id := member(old.StoreID, 1, 2)
-	id.Terms = restore.Terms("m", &pdpb.Restored{ID: generation})
+	id.Terms = datadir.Terms("m", &pdpb.Restored{ID: generation})
 	id.Lineage = old.Descendant([]string{"unix://n1"})
 	return id
 }

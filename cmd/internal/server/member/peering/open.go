@@ -14,7 +14,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission"
@@ -30,7 +29,7 @@ type Startup struct {
 	// Restored is the snapshot that the data directory was restored from, or nil.
 	Restored *pdpb.Restored
 	// Cluster is set if the restore recorded the founders. It replaces the cluster flags, as in etcd.
-	Cluster *restore.Cluster
+	Cluster *datadir.InitialCluster
 	// Recovered is set if an offline recovery made the data directory.
 	Recovered bool
 	// Dial holds the settings for connecting to peers.
@@ -91,7 +90,7 @@ func (s *Startup) bootstrapping(id *datadir.Identity) bool {
 	return id.Joining && id.Table == nil && !s.Recovered && id.Format != pdpb.LevelMembership
 }
 
-func (s *Startup) terms(mode string) string { return restore.Terms(mode, s.Restored) }
+func (s *Startup) terms(mode string) string { return datadir.Terms(mode, s.Restored) }
 
 // listed returns --initial-cluster, by id.
 func (s *Startup) listed() []pdpb.Store {
@@ -122,10 +121,10 @@ func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadi
 	if err := s.checkCofounder(ctx); err != nil {
 		return previous, err
 	}
-	return s.founder(restore.Cluster{ID: f.ClusterID(), Self: raftid.StoreID(f.MemberID()), Founders: s.listed()}, previous), nil
+	return s.founder(datadir.InitialCluster{ID: f.ClusterID(), Self: raftid.StoreID(f.MemberID()), Founders: s.listed()}, previous), nil
 }
 
-func (s *Startup) founder(c restore.Cluster, previous datadir.Identity) datadir.Identity {
+func (s *Startup) founder(c datadir.InitialCluster, previous datadir.Identity) datadir.Identity {
 	return datadir.Identity{
 		Format: pdpb.LevelMin, ClusterID: c.ID, StoreID: c.Self, Name: s.Flags.Name,
 		Mode: s.Mode.String(), Starts: previous.Starts, Joining: true, Founders: c.Founders,

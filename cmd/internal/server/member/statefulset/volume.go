@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io/fs"
 
-	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission"
 )
@@ -15,7 +14,7 @@ func (f *facts) readVolume(dir string) error {
 	if err != nil {
 		return err
 	}
-	origin, err := restore.Read(dir)
+	origin, err := datadir.ReadRestored(dir)
 	if err != nil {
 		return err
 	}
