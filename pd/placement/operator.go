@@ -134,6 +134,8 @@ func (s *scheduler) reviewOperators() {
 		switch r := o.region; {
 		case o.Kind == MoveReplica && o.Result == ResultDone:
 			r.left, r.leftAt, r.changedAt = o.from, s.now, s.now
+		case o.Result == resultRefused: // another copy would be refused too
+			r.changedAt = s.now
 		case o.Kind == MergeRegions && o.Result == ResultDone:
 			s.inheritRest(r)
 		case o.Kind == TransferLeader:
@@ -187,7 +189,7 @@ func moveResult(o *Operator, age int) string {
 		return "the target store is unavailable"
 	case age >= stallTicks && (!added || o.region.leader == nil):
 		return resultTimeout
-	case !votes && o.copiedTick != 0 && o.beganTick+age-o.copiedTick >= stallTicks:
+	case !votes && o.from.alive && o.copiedTick != 0 && o.beganTick+age-o.copiedTick >= stallTicks:
 		return resultRefused // as while the replicas differ; repairs need the move's budget
 	}
 	return ""
