@@ -112,7 +112,7 @@ func (n *Node) checkLogKept() error {
 		filepath.Join(n.cfg.DataDir, "wal"), admission.ReplaceAdvice(n.self))
 }
 
-// join waits until the cluster exists and knows this node, which takes a quorum.
+// join waits until the cluster exists, knows this node and has a level at which it may serve. That takes a quorum.
 func (n *Node) join(ctx context.Context) error {
 	warn := time.NewTimer(quorumPatience) // soon at first: who started it looks at the log
 	defer warn.Stop()
@@ -164,7 +164,7 @@ func (n *Node) join(ctx context.Context) error {
 		err := n.register(actx)
 		cancel()
 		if err == nil {
-			return n.peering.Registered(func() bool { return n.current() == 1 }) // a new cluster's revision (I1)
+			break
 		}
 		if err := n.checkRefusals(); err != nil {
 			return err
@@ -184,6 +184,10 @@ func (n *Node) join(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+	if err := n.peering.Registered(func() bool { return n.current() == 1 }); err != nil { // a new cluster's revision
+		return err
+	}
+	return n.untilFatal(ctx, n.peering.AwaitLevelMin)
 }
 
 // checkRefusals returns an error if too many members refuse this node for it to join.

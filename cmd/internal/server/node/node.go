@@ -257,9 +257,6 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.join(ctx); err != nil {
 		return err
 	}
-	if err := n.untilFatal(ctx, n.peering.AwaitLevelMin); err != nil {
-		return err
-	}
 	if err := n.standby.CheckFlags(); err != nil {
 		return err
 	}
