@@ -44,7 +44,7 @@ func (n *convoyNode) Alive(raftid.StoreID) bool                 { return true }
 func (n *convoyNode) Blocked(raftid.StoreID) bool               { return false }
 func (n *convoyNode) DropBacklogs()                             {}
 func (n *convoyNode) Standing(raftid.StoreID) standing.Standing { return standing.Normal }
-func (n *convoyNode) LocalUnfit() bool                          { return false }
+func (n *convoyNode) LocalIsLastChoice() bool                   { return false }
 func (n *convoyNode) HandleRaft(f func(raftid.StoreID, []byte)) { n.receive = f }
 func (n *convoyNode) OnDown(func(raftid.StoreID))               {}
 func (n *convoyNode) HandleSnapshot(func(context.Context, raftid.StoreID, raftid.GroupID, []byte, io.Reader) error) {

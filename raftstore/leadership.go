@@ -15,8 +15,8 @@ import (
 // Standings is a store's view of all stores, including itself.
 type Standings interface {
 	Standing(raftid.StoreID) standing.Standing
-	// LocalUnfit reports whether this store is a last choice for leadership, even while its standing is worse.
-	LocalUnfit() bool
+	// LocalIsLastChoice reports whether this store is a last choice for leadership, even while its standing is worse.
+	LocalIsLastChoice() bool
 }
 
 // leadership gives a replica's facts to package standing, and carries out its step-downs (B17).
@@ -90,7 +90,9 @@ func (l *leadership) outdated(m *raftpb.Message) bool {
 
 func (l *leadership) abstains(g *Group) bool { return l.tenure.Abstains(votersOf(g), isLastChoice(g)) }
 
-func isLastChoice(g *Group) bool { return g.cfg.Standings != nil && g.cfg.Standings.LocalUnfit() }
+func isLastChoice(g *Group) bool {
+	return g.cfg.Standings != nil && g.cfg.Standings.LocalIsLastChoice()
+}
 
 // votersOf returns what any replica knows of its group's voters.
 func votersOf(g *Group) standing.Voters {

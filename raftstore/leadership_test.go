@@ -128,7 +128,7 @@ type viewOf struct {
 }
 
 func (v viewOf) Standing(store raftid.StoreID) standing.Standing { return v.all[store] }
-func (v viewOf) LocalUnfit() bool                                { return v.all[v.self] == standing.LastChoice }
+func (v viewOf) LocalIsLastChoice() bool                         { return v.all[v.self] == standing.LastChoice }
 
 // setStandings tells all replicas the same.
 func (s *sickGroup) setStandings(standings standingsOf) {

@@ -43,7 +43,7 @@ func TestTablesKeepTheirFields(t *testing.T) {
 	}
 }
 
-func TestStoreListNamesUnfitStores(t *testing.T) {
+func TestStoreListNamesLastChoices(t *testing.T) {
 	st := &adminpb.ClusterStatusResponse{Stores: []*adminpb.StoreStatus{{Id: 1, Name: "n1"}, {Id: 2, Name: "n2", Unfit: true}}}
 	var text, asJSON strings.Builder
 	if err := errors.Join(printStores(&text, st), printStoresJSON(&asJSON, st)); err != nil {

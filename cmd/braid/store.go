@@ -237,15 +237,15 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 
 type storeJSON struct {
 	memberJSON
-	State    string            `json:"state"`
-	Alive    bool              `json:"alive"`
-	Replicas uint64            `json:"replicas"`
-	Learners uint64            `json:"learners"`
-	Leaders  uint64            `json:"leaders"`
-	PDRole   string            `json:"pdRole"`
-	Disk     *storeDiskJSON    `json:"disk,omitempty"`
-	Incoming *copying.Incoming `json:"incoming,omitempty"`
-	Unfit    bool              `json:"unfit,omitempty"`
+	State      string            `json:"state"`
+	Alive      bool              `json:"alive"`
+	Replicas   uint64            `json:"replicas"`
+	Learners   uint64            `json:"learners"`
+	Leaders    uint64            `json:"leaders"`
+	PDRole     string            `json:"pdRole"`
+	Disk       *storeDiskJSON    `json:"disk,omitempty"`
+	Incoming   *copying.Incoming `json:"incoming,omitempty"`
+	LastChoice bool              `json:"unfit,omitempty"`
 }
 
 type storeDiskJSON struct {

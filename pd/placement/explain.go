@@ -227,7 +227,7 @@ func (e *explainer) replicas() {
 func (e *explainer) leadership() {
 	for _, st := range e.usableStores() {
 		if st.standing.isLastChoice(e.now) {
-			e.add("%s %s, so it is a last choice and gets no leaders", e.name(st), DescribeUnfitness(st.standing.lastChoice))
+			e.add("%s %s, so it is a last choice and gets no leaders", e.name(st), DescribeLastChoice(st.standing.lastChoice))
 		}
 	}
 	if e.colocation.on {

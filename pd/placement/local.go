@@ -17,10 +17,10 @@ type LocalView struct {
 	PDLeader raftid.StoreID // zero when unknown
 	Cluster  *pdpb.Cluster  // nil until the member table exists
 	Alive    func(raftid.StoreID) bool
-	// Unfit reports whether a store is a last choice, and Standing returns its whole standing. Both may be nil.
-	Unfit    func(raftid.StoreID) bool
-	Standing func(raftid.StoreID) standing.Standing
-	Regions  []LocalRegion // initialized replicas, in a stable order
+	// IsLastChoice reports whether a store is a last choice, and Standing returns its whole standing. Both may be nil.
+	IsLastChoice func(raftid.StoreID) bool
+	Standing     func(raftid.StoreID) standing.Standing
+	Regions      []LocalRegion // initialized replicas, in a stable order
 }
 
 // LocalRegion is a region with a local replica.
@@ -54,7 +54,9 @@ func (v *LocalView) canLead(group raftid.GroupID, p pdpb.Peer) bool {
 	return ok && !m.Leaving && !m.Draining
 }
 
-func (v *LocalView) isLastChoice(store raftid.StoreID) bool { return v.Unfit != nil && v.Unfit(store) }
+func (v *LocalView) isLastChoice(store raftid.StoreID) bool {
+	return v.IsLastChoice != nil && v.IsLastChoice(store)
+}
 
 func (v *LocalView) standingOf(store raftid.StoreID) standing.Standing {
 	switch {

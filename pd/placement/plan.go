@@ -281,7 +281,7 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 			return true
 		}
 	}
-	if len(add) == 0 && len(voters) > o.want && p.alive[victim] && !p.unfit[victim] && p.scheduler.warmingUp() {
+	if len(add) == 0 && len(voters) > o.want && p.alive[victim] && !p.excluded[victim] && p.scheduler.warmingUp() {
 		p.wait(g, 0, "waiting for the stores' zones and sizes")
 		return true
 	}

@@ -29,9 +29,9 @@ type layout struct {
 	regions  map[raftid.StoreID]int
 	voting   []*pdpb.Member
 	learners []raftid.StoreID // started learner members
-	// unfit are the members that should hold no voter.
-	unfit map[raftid.StoreID]bool
-	moves map[raftid.GroupID]pdpb.Move
+	// excluded are the members that should hold no voter.
+	excluded map[raftid.StoreID]bool
+	moves    map[raftid.GroupID]pdpb.Move
 
 	scheduler *scheduler                          // may be nil
 	reports   map[raftid.GroupID]pdpb.GroupReport // may be nil
@@ -43,7 +43,7 @@ type layout struct {
 func newLayout(v View) *layout {
 	l := &layout{
 		dir: v.Directory, members: map[raftid.StoreID]*pdpb.Member{}, alive: map[raftid.StoreID]bool{}, regions: map[raftid.StoreID]int{},
-		unfit: map[raftid.StoreID]bool{}, moves: map[raftid.GroupID]pdpb.Move{},
+		excluded: map[raftid.StoreID]bool{}, moves: map[raftid.GroupID]pdpb.Move{},
 	}
 	for _, m := range l.dir.Cluster.Moves {
 		l.moves[m.Group] = m
@@ -52,7 +52,7 @@ func newLayout(v View) *layout {
 		m := &l.dir.Cluster.Members[i]
 		l.members[m.ID], l.alive[m.ID] = m, v.Alive(m.ID)
 		if !m.CanVote() || m.Draining {
-			l.unfit[m.ID] = true
+			l.excluded[m.ID] = true
 		}
 		if m.CanVote() {
 			l.voting = append(l.voting, m)
@@ -86,7 +86,7 @@ func (l *layout) steady(g *pdpb.Descriptor) bool {
 	if _, moving := l.moves[g.ID]; moving || len(g.Peers) != min(len(l.voting), limit) || len(l.learners) > 0 && l.onLearners(g) {
 		return false
 	}
-	return !slices.ContainsFunc(g.Peers, func(p pdpb.Peer) bool { return p.Role != pdpb.Voter || l.unfit[p.Store] })
+	return !slices.ContainsFunc(g.Peers, func(p pdpb.Peer) bool { return p.Role != pdpb.Voter || l.excluded[p.Store] })
 }
 
 func (l *layout) onLearners(g *pdpb.Descriptor) bool { return OnLearners(l.dir, len(l.voting), g.ID) }

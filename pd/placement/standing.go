@@ -14,12 +14,12 @@ import (
 // of all others. Each store therefore reports whether it is a last choice, and then gets no leaders (K8).
 
 // causes maps the causes of a verdict to those of a report.
-var causes = map[standing.Cause]statspb.Unfitness_Cause{
-	standing.Crashes:     statspb.Unfitness_RESTARTS,
-	standing.Blocked:     statspb.Unfitness_BLOCKED,
-	standing.Slow:        statspb.Unfitness_SLOW,
-	standing.LongTimeout: statspb.Unfitness_LONG_TIMEOUT,
-	standing.Declared:    statspb.Unfitness_DECLARED,
+var causes = map[standing.Cause]statspb.LastChoice_Cause{
+	standing.Crashes:     statspb.LastChoice_RESTARTS,
+	standing.Blocked:     statspb.LastChoice_BLOCKED,
+	standing.Slow:        statspb.LastChoice_SLOW,
+	standing.LongTimeout: statspb.LastChoice_LONG_TIMEOUT,
+	standing.Declared:    statspb.LastChoice_DECLARED,
 }
 
 // configuredFor is for how long a report of a configured cause counts. That cause has no end, but a report always
@@ -27,26 +27,26 @@ var causes = map[standing.Cause]statspb.Unfitness_Cause{
 const configuredFor = time.Minute
 
 // ReportVerdict returns a store's verdict as the scheduler takes it, or nil if it has no cause.
-func ReportVerdict(v standing.Verdict) *statspb.Unfitness {
+func ReportVerdict(v standing.Verdict) *statspb.LastChoice {
 	if v.Cause == standing.NoCause {
 		return nil
 	}
 	if !v.Cause.Measured() {
 		v.Left = configuredFor
 	}
-	return &statspb.Unfitness{Cause: causes[v.Cause], SecondsLeft: v.Left.Seconds(), QuorumSeconds: float32(v.RoundTrip.Seconds())}
+	return &statspb.LastChoice{Cause: causes[v.Cause], SecondsLeft: v.Left.Seconds(), QuorumSeconds: float32(v.RoundTrip.Seconds())}
 }
 
-// DescribeUnfitness says why a store is a last choice. It completes a sentence whose subject is the store.
-func DescribeUnfitness(u *statspb.Unfitness) string {
+// DescribeLastChoice says why a store is a last choice. It completes a sentence whose subject is the store.
+func DescribeLastChoice(u *statspb.LastChoice) string {
 	switch {
-	case u.Cause == statspb.Unfitness_RESTARTS:
+	case u.Cause == statspb.LastChoice_RESTARTS:
 		return "has crashed repeatedly"
-	case u.Cause == statspb.Unfitness_BLOCKED:
+	case u.Cause == statspb.LastChoice_BLOCKED:
 		return "could not get its entries to a quorum"
-	case u.Cause == statspb.Unfitness_LONG_TIMEOUT:
+	case u.Cause == statspb.LastChoice_LONG_TIMEOUT:
 		return "has a much longer election timeout than most members"
-	case u.Cause == statspb.Unfitness_DECLARED:
+	case u.Cause == statspb.LastChoice_DECLARED:
 		return "was started with --last-choice"
 	case u.QuorumSeconds >= 0.001: // its own round trips are short if only the connections to it are slow
 		return fmt.Sprintf("was much slower to reach than the other members, with round trips of %.0f ms", 1000*u.QuorumSeconds)
@@ -57,13 +57,13 @@ func DescribeUnfitness(u *statspb.Unfitness) string {
 // reportedStanding is what a store last said of itself.
 type reportedStanding struct {
 	catchingUp bool
-	lastChoice *statspb.Unfitness // or nil
-	until      time.Duration      // when that ends without another report
+	lastChoice *statspb.LastChoice // or nil
+	until      time.Duration       // when that ends without another report
 }
 
 func (r *reportedStanding) observe(stats *statspb.StoreStats, now time.Duration) {
-	r.catchingUp, r.lastChoice = stats.CatchingUp, stats.Unfit
-	r.until = now + time.Duration(stats.Unfit.GetSecondsLeft()*float64(time.Second))
+	r.catchingUp, r.lastChoice = stats.CatchingUp, stats.LastChoice
+	r.until = now + time.Duration(stats.LastChoice.GetSecondsLeft()*float64(time.Second))
 }
 
 func (r *reportedStanding) isLastChoice(now time.Duration) bool { return now < r.until }

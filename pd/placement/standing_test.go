@@ -40,7 +40,7 @@ func TestRestartsAloneCostNoLeaders(t *testing.T) {
 func TestLastChoiceGetsNoLeaders(t *testing.T) {
 	w := newWorld(t, 6, 18, simRegion{bytes: 1 << 20})
 	w.converge(time.Minute)
-	w.store(4).Unfit = &statspb.Unfitness{Cause: statspb.Unfitness_SLOW, SecondsLeft: 60, QuorumSeconds: 0.08}
+	w.store(4).LastChoice = &statspb.LastChoice{Cause: statspb.LastChoice_SLOW, SecondsLeft: 60, QuorumSeconds: 0.08}
 	w.advance(30 * time.Second)
 	if n := w.leadersOn(4); n > 0 {
 		t.Fatalf("it leads %v regions", n)
@@ -48,7 +48,7 @@ func TestLastChoiceGetsNoLeaders(t *testing.T) {
 	w.expectReason(first, "4 was much slower to reach than the other members, with round trips of 80 ms")
 	w.converge(time.Minute)
 	w.expectQuiet(30 * time.Minute)
-	w.store(4).Unfit = nil
+	w.store(4).LastChoice = nil
 	w.advance(time.Minute)
 	w.expectEven(1, 0.01, leaderCount)
 }
@@ -62,8 +62,8 @@ func viewOf(standings ...standing.Standing) (*LocalView, pdpb.Descriptor) {
 	of := func(store raftid.StoreID) standing.Standing { return standings[store-1] }
 	return &LocalView{
 		Self: 1, Standing: of,
-		Alive: func(store raftid.StoreID) bool { return of(store) != standing.Down },
-		Unfit: func(store raftid.StoreID) bool { return of(store) == standing.LastChoice },
+		Alive:        func(store raftid.StoreID) bool { return of(store) != standing.Down },
+		IsLastChoice: func(store raftid.StoreID) bool { return of(store) == standing.LastChoice },
 	}, d
 }
 

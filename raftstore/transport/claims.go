@@ -136,13 +136,13 @@ func (t *Transport) Standing(store raftid.StoreID) standing.Standing {
 // Avoid reports whether requests that have a choice should prefer another store.
 func (t *Transport) Avoid(store raftid.StoreID) bool { return t.Standing(store) != standing.Normal }
 
-// Unfit reports whether a store is a last choice for leadership.
-func (t *Transport) Unfit(store raftid.StoreID) bool {
+// IsLastChoice reports whether a store is a last choice for leadership.
+func (t *Transport) IsLastChoice(store raftid.StoreID) bool {
 	return standing.IsLastChoice(t.member(store), t.Members)
 }
 
-// LocalUnfit is Unfit for this store.
-func (t *Transport) LocalUnfit() bool { return t.Unfit(t.cfg.Self) }
+// LocalIsLastChoice is IsLastChoice for this store.
+func (t *Transport) LocalIsLastChoice() bool { return t.IsLastChoice(t.cfg.Self) }
 
 // HighestIndex returns the highest index that this store or a peer has claimed.
 func (t *Transport) HighestIndex() uint64 { return max(t.peersIndex.Load(), t.ownClaim().Index) }

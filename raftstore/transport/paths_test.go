@@ -28,12 +28,12 @@ func TestProbesCarryComplaintsAndImpairment(t *testing.T) {
 		t.Error("another peer has the complaint too")
 	}
 	impaired[1].Store(true)
-	eventually(t, "all to find one store unfit", func() bool { return b.LocalUnfit() && a.Unfit(b.cfg.Self) && c.Unfit(b.cfg.Self) })
-	if a.LocalUnfit() || b.Unfit(a.cfg.Self) {
-		t.Error("a store that is not impaired is unfit")
+	eventually(t, "all to find one last choice", func() bool { return b.LocalIsLastChoice() && a.IsLastChoice(b.cfg.Self) && c.IsLastChoice(b.cfg.Self) })
+	if a.LocalIsLastChoice() || b.IsLastChoice(a.cfg.Self) {
+		t.Error("a store that is not impaired is a last choice")
 	}
 	impaired[2].Store(true)
-	eventually(t, "an impaired majority to be fit", func() bool { return !b.LocalUnfit() && !c.LocalUnfit() && !a.Unfit(b.cfg.Self) })
+	eventually(t, "an impaired majority to be normal", func() bool { return !b.LocalIsLastChoice() && !c.LocalIsLastChoice() && !a.IsLastChoice(b.cfg.Self) })
 }
 
 func TestPathIsBlockedWhileItsFramesAreStuck(t *testing.T) {

@@ -19,11 +19,11 @@ type hint struct {
 	named  time.Time      // when a store last named the leader
 }
 
-// unfitHintFor is how long a hint at an unfit store counts. That store is giving up its leaders, and its refusal, which
+// avoidedHintFor is how long a hint at an avoided store counts. That store is giving up its leaders, and its refusal, which
 // would say so, may wait behind a narrow link for longer than any request (K8).
-const unfitHintFor = time.Second
+const avoidedHintFor = time.Second
 
-func (c *Client) unfit(store raftid.StoreID) bool { return c.cfg.Unfit != nil && c.cfg.Unfit(store) }
+func (c *Client) avoids(store raftid.StoreID) bool { return c.cfg.Avoid != nil && c.cfg.Avoid(store) }
 
 // Leader returns the store to send a region's writes to, or 0, and whether the local replica leads.
 // Unless a local replica knows the leader, the result is a guess that Learn corrects.
@@ -49,7 +49,7 @@ func (c *Client) guess(d *pdpb.Descriptor) raftid.StoreID {
 	h := c.hintOf(d.ID)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	stale := c.unfit(h.leader) && time.Since(h.named) > unfitHintFor
+	stale := c.avoids(h.leader) && time.Since(h.named) > avoidedHintFor
 	if _, member := d.PeerOn(h.leader); member && c.reachable(h.leader) && !stale {
 		return h.leader
 	}

@@ -110,7 +110,7 @@ func (c *Client) readOrder(d *pdpb.Descriptor, seed uint64) (stores []raftid.Sto
 	for _, p := range d.Peers {
 		switch {
 		case !c.reachable(p.Store):
-		case p.Role == pdpb.Learner || c.isSlow(p.Store) || c.unfit(p.Store):
+		case p.Role == pdpb.Learner || c.isSlow(p.Store) || c.avoids(p.Store):
 			last = append(last, p.Store)
 		default:
 			stores = append(stores, p.Store)

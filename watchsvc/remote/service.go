@@ -94,8 +94,8 @@ type Config struct {
 	// ElectionTimeout, if above a second, lengthens the timeouts in proportion.
 	ElectionTimeout time.Duration
 	Mutants         Mutants
-	// Unfit reports whether a store's standing is not normal, so that its events may be late (K8). It may be nil.
-	Unfit func(raftid.StoreID) bool
+	// Avoid reports whether a store's standing is not normal, so that its events may be late (K8). It may be nil.
+	Avoid func(raftid.StoreID) bool
 }
 
 // Mutants each disable a rule, so that tests can show that its absence is detected.

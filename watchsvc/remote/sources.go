@@ -37,11 +37,11 @@ type sourceChoice struct {
 }
 
 // sourceOf returns the store to poll for a region, or 0. It keeps the current one while that is a live voter,
-// and not unfit.
+// and not avoided.
 func (c *sourceChoice) sourceOf(d *pdpb.Descriptor, current raftid.StoreID) raftid.StoreID {
 	s := c.service
 	first := s.cfg.pick(d, current, 0)
-	if first == 0 || first == current && !c.unfit(first) {
+	if first == 0 || first == current && !c.avoids(first) {
 		return first
 	}
 	if c.holds == nil {
@@ -58,14 +58,14 @@ func (c *sourceChoice) sourceOf(d *pdpb.Descriptor, current raftid.StoreID) raft
 	return best
 }
 
-func (c *sourceChoice) unfit(store raftid.StoreID) bool {
-	unfit := c.service.cfg.Unfit
-	return unfit != nil && unfit(store)
+func (c *sourceChoice) avoids(store raftid.StoreID) bool {
+	avoid := c.service.cfg.Avoid
+	return avoid != nil && avoid(store)
 }
 
 func (c *sourceChoice) better(a, b raftid.StoreID) bool {
-	if c.unfit(a) != c.unfit(b) {
-		return c.unfit(b)
+	if c.avoids(a) != c.avoids(b) {
+		return c.avoids(b)
 	}
 	if c.polled[a] != c.polled[b] {
 		return c.polled[a]

@@ -23,26 +23,26 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type Unfitness_Cause int32
+type LastChoice_Cause int32
 
 const (
-	Unfitness_RESTARTS     Unfitness_Cause = 0 // its process keeps crashing
-	Unfitness_BLOCKED      Unfitness_Cause = 1 // its leaders have stepped down, because their entries did not reach a quorum
-	Unfitness_SLOW         Unfitness_Cause = 2 // most peers wait much longer for it than for each other
-	Unfitness_LONG_TIMEOUT Unfitness_Cause = 3 // its election timeout is much longer than that of most stores
-	Unfitness_DECLARED     Unfitness_Cause = 4 // it was started with --last-choice
+	LastChoice_RESTARTS     LastChoice_Cause = 0 // its process keeps crashing
+	LastChoice_BLOCKED      LastChoice_Cause = 1 // its leaders have stepped down, because their entries did not reach a quorum
+	LastChoice_SLOW         LastChoice_Cause = 2 // most peers wait much longer for it than for each other
+	LastChoice_LONG_TIMEOUT LastChoice_Cause = 3 // its election timeout is much longer than that of most stores
+	LastChoice_DECLARED     LastChoice_Cause = 4 // it was started with --last-choice
 )
 
-// Enum value maps for Unfitness_Cause.
+// Enum value maps for LastChoice_Cause.
 var (
-	Unfitness_Cause_name = map[int32]string{
+	LastChoice_Cause_name = map[int32]string{
 		0: "RESTARTS",
 		1: "BLOCKED",
 		2: "SLOW",
 		3: "LONG_TIMEOUT",
 		4: "DECLARED",
 	}
-	Unfitness_Cause_value = map[string]int32{
+	LastChoice_Cause_value = map[string]int32{
 		"RESTARTS":     0,
 		"BLOCKED":      1,
 		"SLOW":         2,
@@ -51,30 +51,30 @@ var (
 	}
 )
 
-func (x Unfitness_Cause) Enum() *Unfitness_Cause {
-	p := new(Unfitness_Cause)
+func (x LastChoice_Cause) Enum() *LastChoice_Cause {
+	p := new(LastChoice_Cause)
 	*p = x
 	return p
 }
 
-func (x Unfitness_Cause) String() string {
+func (x LastChoice_Cause) String() string {
 	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
 }
 
-func (Unfitness_Cause) Descriptor() protoreflect.EnumDescriptor {
+func (LastChoice_Cause) Descriptor() protoreflect.EnumDescriptor {
 	return file_pd_pdpb_statspb_stats_proto_enumTypes[0].Descriptor()
 }
 
-func (Unfitness_Cause) Type() protoreflect.EnumType {
+func (LastChoice_Cause) Type() protoreflect.EnumType {
 	return &file_pd_pdpb_statspb_stats_proto_enumTypes[0]
 }
 
-func (x Unfitness_Cause) Number() protoreflect.EnumNumber {
+func (x LastChoice_Cause) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
-// Deprecated: Use Unfitness_Cause.Descriptor instead.
-func (Unfitness_Cause) EnumDescriptor() ([]byte, []int) {
+// Deprecated: Use LastChoice_Cause.Descriptor instead.
+func (LastChoice_Cause) EnumDescriptor() ([]byte, []int) {
 	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{1, 0}
 }
 
@@ -193,30 +193,30 @@ func (x *StatsRequest) GetWithholdsLeaders() bool {
 	return false
 }
 
-// Unfitness says why a store is a last choice for leadership.
-type Unfitness struct {
+// LastChoice says why a store is a last choice for leadership.
+type LastChoice struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cause         Unfitness_Cause        `protobuf:"varint,1,opt,name=cause,proto3,enum=braid.stats.v1.Unfitness_Cause" json:"cause,omitempty"`
+	Cause         LastChoice_Cause       `protobuf:"varint,1,opt,name=cause,proto3,enum=braid.stats.v1.LastChoice_Cause" json:"cause,omitempty"`
 	SecondsLeft   float64                `protobuf:"fixed64,2,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`       // unless the cause persists
 	QuorumSeconds float32                `protobuf:"fixed32,3,opt,name=quorum_seconds,json=quorumSeconds,proto3" json:"quorum_seconds,omitempty"` // with SLOW: the round trip within which half of its peers responded; zero if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Unfitness) Reset() {
-	*x = Unfitness{}
+func (x *LastChoice) Reset() {
+	*x = LastChoice{}
 	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Unfitness) String() string {
+func (x *LastChoice) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Unfitness) ProtoMessage() {}
+func (*LastChoice) ProtoMessage() {}
 
-func (x *Unfitness) ProtoReflect() protoreflect.Message {
+func (x *LastChoice) ProtoReflect() protoreflect.Message {
 	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -228,26 +228,26 @@ func (x *Unfitness) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Unfitness.ProtoReflect.Descriptor instead.
-func (*Unfitness) Descriptor() ([]byte, []int) {
+// Deprecated: Use LastChoice.ProtoReflect.Descriptor instead.
+func (*LastChoice) Descriptor() ([]byte, []int) {
 	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{1}
 }
 
-func (x *Unfitness) GetCause() Unfitness_Cause {
+func (x *LastChoice) GetCause() LastChoice_Cause {
 	if x != nil {
 		return x.Cause
 	}
-	return Unfitness_RESTARTS
+	return LastChoice_RESTARTS
 }
 
-func (x *Unfitness) GetSecondsLeft() float64 {
+func (x *LastChoice) GetSecondsLeft() float64 {
 	if x != nil {
 		return x.SecondsLeft
 	}
 	return 0
 }
 
-func (x *Unfitness) GetQuorumSeconds() float32 {
+func (x *LastChoice) GetQuorumSeconds() float32 {
 	if x != nil {
 		return x.QuorumSeconds
 	}
@@ -277,7 +277,7 @@ type StoreStats struct {
 	// response. It is negative while they drain.
 	DeferredWrites map[uint64]float32 `protobuf:"bytes,12,rep,name=deferred_writes,json=deferredWrites,proto3" json:"deferred_writes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"`
 	Clients        *ClientDemand      `protobuf:"bytes,13,opt,name=clients,proto3" json:"clients,omitempty"`
-	Unfit          *Unfitness         `protobuf:"bytes,14,opt,name=unfit,proto3" json:"unfit,omitempty"` // set while the store is a last choice
+	LastChoice     *LastChoice        `protobuf:"bytes,14,opt,name=last_choice,json=lastChoice,proto3" json:"last_choice,omitempty"` // set while the store is a last choice
 	// The utilization of further resources since the last response, from 0 to 1.
 	DiskBusy      float32 `protobuf:"fixed32,15,opt,name=disk_busy,json=diskBusy,proto3" json:"disk_busy,omitempty"`       // the share of the time that the WAL spent on large writes
 	LinkBusy      float32 `protobuf:"fixed32,16,opt,name=link_busy,json=linkBusy,proto3" json:"link_busy,omitempty"`       // how full the longest queue of Raft's messages to a peer is
@@ -408,9 +408,9 @@ func (x *StoreStats) GetClients() *ClientDemand {
 	return nil
 }
 
-func (x *StoreStats) GetUnfit() *Unfitness {
+func (x *StoreStats) GetLastChoice() *LastChoice {
 	if x != nil {
-		return x.Unfit
+		return x.LastChoice
 	}
 	return nil
 }
@@ -756,9 +756,10 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"W\n" +
 	"\fStatsRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x04R\x05since\x12+\n" +
-	"\x11withholds_leaders\x18\x03 \x01(\bR\x10withholdsLeadersJ\x04\b\x02\x10\x03\"\xda\x01\n" +
-	"\tUnfitness\x125\n" +
-	"\x05cause\x18\x01 \x01(\x0e2\x1f.braid.stats.v1.Unfitness.CauseR\x05cause\x12!\n" +
+	"\x11withholds_leaders\x18\x03 \x01(\bR\x10withholdsLeadersJ\x04\b\x02\x10\x03\"\xdc\x01\n" +
+	"\n" +
+	"LastChoice\x126\n" +
+	"\x05cause\x18\x01 \x01(\x0e2 .braid.stats.v1.LastChoice.CauseR\x05cause\x12!\n" +
 	"\fseconds_left\x18\x02 \x01(\x01R\vsecondsLeft\x12%\n" +
 	"\x0equorum_seconds\x18\x03 \x01(\x02R\rquorumSeconds\"L\n" +
 	"\x05Cause\x12\f\n" +
@@ -766,7 +767,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\aBLOCKED\x10\x01\x12\b\n" +
 	"\x04SLOW\x10\x02\x12\x10\n" +
 	"\fLONG_TIMEOUT\x10\x03\x12\f\n" +
-	"\bDECLARED\x10\x04\"\xf0\x05\n" +
+	"\bDECLARED\x10\x04\"\xfc\x05\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
@@ -784,8 +785,9 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"catchingUp\x12%\n" +
 	"\x0erefuses_copies\x18\v \x01(\bR\rrefusesCopies\x12W\n" +
 	"\x0fdeferred_writes\x18\f \x03(\v2..braid.stats.v1.StoreStats.DeferredWritesEntryR\x0edeferredWrites\x126\n" +
-	"\aclients\x18\r \x01(\v2\x1c.braid.stats.v1.ClientDemandR\aclients\x12/\n" +
-	"\x05unfit\x18\x0e \x01(\v2\x19.braid.stats.v1.UnfitnessR\x05unfit\x12\x1b\n" +
+	"\aclients\x18\r \x01(\v2\x1c.braid.stats.v1.ClientDemandR\aclients\x12;\n" +
+	"\vlast_choice\x18\x0e \x01(\v2\x1a.braid.stats.v1.LastChoiceR\n" +
+	"lastChoice\x12\x1b\n" +
 	"\tdisk_busy\x18\x0f \x01(\x02R\bdiskBusy\x12\x1b\n" +
 	"\tlink_busy\x18\x10 \x01(\x02R\blinkBusy\x12\x1f\n" +
 	"\vworker_busy\x18\x11 \x01(\x02R\n" +
@@ -847,10 +849,10 @@ func file_pd_pdpb_statspb_stats_proto_rawDescGZIP() []byte {
 var file_pd_pdpb_statspb_stats_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_pd_pdpb_statspb_stats_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_pd_pdpb_statspb_stats_proto_goTypes = []any{
-	(Unfitness_Cause)(0),       // 0: braid.stats.v1.Unfitness.Cause
+	(LastChoice_Cause)(0),      // 0: braid.stats.v1.LastChoice.Cause
 	(SplitResponse_Outcome)(0), // 1: braid.stats.v1.SplitResponse.Outcome
 	(*StatsRequest)(nil),       // 2: braid.stats.v1.StatsRequest
-	(*Unfitness)(nil),          // 3: braid.stats.v1.Unfitness
+	(*LastChoice)(nil),         // 3: braid.stats.v1.LastChoice
 	(*StoreStats)(nil),         // 4: braid.stats.v1.StoreStats
 	(*ClientDemand)(nil),       // 5: braid.stats.v1.ClientDemand
 	(*RegionStats)(nil),        // 6: braid.stats.v1.RegionStats
@@ -859,11 +861,11 @@ var file_pd_pdpb_statspb_stats_proto_goTypes = []any{
 	nil,                        // 9: braid.stats.v1.StoreStats.DeferredWritesEntry
 }
 var file_pd_pdpb_statspb_stats_proto_depIdxs = []int32{
-	0, // 0: braid.stats.v1.Unfitness.cause:type_name -> braid.stats.v1.Unfitness.Cause
+	0, // 0: braid.stats.v1.LastChoice.cause:type_name -> braid.stats.v1.LastChoice.Cause
 	6, // 1: braid.stats.v1.StoreStats.regions:type_name -> braid.stats.v1.RegionStats
 	9, // 2: braid.stats.v1.StoreStats.deferred_writes:type_name -> braid.stats.v1.StoreStats.DeferredWritesEntry
 	5, // 3: braid.stats.v1.StoreStats.clients:type_name -> braid.stats.v1.ClientDemand
-	3, // 4: braid.stats.v1.StoreStats.unfit:type_name -> braid.stats.v1.Unfitness
+	3, // 4: braid.stats.v1.StoreStats.last_choice:type_name -> braid.stats.v1.LastChoice
 	1, // 5: braid.stats.v1.SplitResponse.outcome:type_name -> braid.stats.v1.SplitResponse.Outcome
 	6, // [6:6] is the sub-list for method output_type
 	6, // [6:6] is the sub-list for method input_type

@@ -64,7 +64,7 @@ type Config struct {
 	Sizer          host.Sizer
 	Placement      Placement
 	NameOf         func(raftid.StoreID) string // of a removed member
-	Unfit          func(raftid.StoreID) bool   // as of its last probe
+	IsLastChoice   func(raftid.StoreID) bool   // as of its last probe
 	Compared       func(mvcc.Span) time.Time   // when the local data last was; zero if never
 	RequestTimeout time.Duration
 	Logger         *zap.Logger

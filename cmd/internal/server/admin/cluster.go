@@ -89,7 +89,7 @@ func (s *Server) ClusterStatus(ctx context.Context, _ *adminpb.ClusterStatusRequ
 	resp, disks := v.Status(s.pdStatus()), s.cfg.Store.Disk.OfMembers(ctx, time.Second)
 	for _, st := range resp.Stores {
 		st.Disk = disks[raftid.StoreID(st.Id)]
-		st.Unfit = st.Alive && s.cfg.Unfit(raftid.StoreID(st.Id))
+		st.Unfit = st.Alive && s.cfg.IsLastChoice(raftid.StoreID(st.Id))
 	}
 	return resp, nil
 }

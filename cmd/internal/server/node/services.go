@@ -68,7 +68,7 @@ func (n *Node) openServices(dial transport.Config) error {
 	n.openMembership()
 	n.admin = admin.NewServer(admin.Config{
 		ClusterID: n.cluster, Peers: n.peers, Oracle: n.oracle, Store: n.store, Sizer: n.engine, Placement: n.membership,
-		NameOf: n.peering.NameOf, Unfit: n.net.Unfit, Compared: n.repair.Ledger.Compared, RequestTimeout: n.requestTimeout(), Logger: n.log,
+		NameOf: n.peering.NameOf, IsLastChoice: n.net.IsLastChoice, Compared: n.repair.Ledger.Compared, RequestTimeout: n.requestTimeout(), Logger: n.log,
 	})
 	n.recovery = online.New(online.Config{
 		Peers: n.peers, Oracle: n.oracle, Host: n.host, Raft: n.raft, Router: n.router, Repair: n.repair.Store, Logger: n.log,

@@ -18,7 +18,7 @@ import (
 // openWatches starts the hub that all replicas of this node feed, and what is heard of others.
 func (n *Node) openWatches() {
 	n.sources = remote.New(remote.Config{
-		Self: n.self, Order: watchOrder{n.oracle, n.current}, Network: watchNetwork{n.net}, Unfit: n.net.Avoid, Engine: n.engine, Logger: n.log,
+		Self: n.self, Order: watchOrder{n.oracle, n.current}, Network: watchNetwork{n.net}, Avoid: n.net.Avoid, Engine: n.engine, Logger: n.log,
 		ElectionTimeout: downAfter(n.cfg), TrackIdle: n.oracle.Client.TrackIdle,
 	})
 	n.watches = watchsvc.NewHub(watchsvc.Options{

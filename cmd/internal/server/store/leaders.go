@@ -37,7 +37,7 @@ func newLeaders(cfg *Config) *Leaders {
 
 // storeView returns a view without regions.
 func (l *Leaders) storeView() *placement.LocalView {
-	v := &placement.LocalView{Self: l.cfg.Peers.Self, Cluster: l.cfg.Peers.Table(), Alive: l.cfg.Peers.Alive, Unfit: l.cfg.Network.Unfit, Standing: l.cfg.Network.Standing}
+	v := &placement.LocalView{Self: l.cfg.Peers.Self, Cluster: l.cfg.Peers.Table(), Alive: l.cfg.Peers.Alive, IsLastChoice: l.cfg.Network.IsLastChoice, Standing: l.cfg.Network.Standing}
 	if l.cfg.Oracle.MultiGroup() {
 		v.PDLeader, _ = l.cfg.Oracle.Leader()
 	}

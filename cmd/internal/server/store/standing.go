@@ -63,8 +63,8 @@ func (s *Standing) claim() standing.Claim {
 }
 
 // report returns the verdict for the scheduler.
-func (s *Standing) report() *statspb.Unfitness {
-	if !s.cfg.Network.LocalUnfit() {
+func (s *Standing) report() *statspb.LastChoice {
+	if !s.cfg.Network.LocalIsLastChoice() {
 		return nil
 	}
 	return placement.ReportVerdict(s.verdict())
@@ -125,7 +125,7 @@ func causeField(v standing.Verdict) zap.Field {
 	if v.Cause == standing.NoCause { // it has just ended
 		return zap.Skip()
 	}
-	return zap.String("cause", "it "+placement.DescribeUnfitness(placement.ReportVerdict(v)))
+	return zap.String("cause", "it "+placement.DescribeLastChoice(placement.ReportVerdict(v)))
 }
 
 var (

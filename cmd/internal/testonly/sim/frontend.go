@@ -56,7 +56,7 @@ func newFrontend(s *store) *frontend {
 		opts.PageBytes = 1
 	}
 	client := regionclient.New(regionclient.Config{
-		Self: s.id, Local: localReplicas{f.server, f}, Network: f, Regions: f.Regions, Unfit: s.avoids,
+		Self: s.id, Local: localReplicas{f.server, f}, Network: f, Regions: f.Regions, Avoid: s.avoids,
 		LockTime: opts.RequestTimeout + time.Second, Logger: zap.NewNop(),
 		Go: func(task func(context.Context)) { go task(f.ctx) },
 	})

@@ -22,7 +22,7 @@ type harshFaults struct {
 	// Per step
 	logStall, pause, linkStall, powerCut, falseAlarm int
 	quickRestart                                     int // of a store that is down
-	unfit                                            int
+	lastChoice                                       int
 	// Per packet
 	longDelay, lateDuplicate int
 	// Per turn that sends such a message, or wins an election
@@ -49,7 +49,7 @@ func (h *harshFaults) draw() {
 	h.crashAtVote, h.crashAtSend, h.crashAtWin = sometimes(5, 100), sometimes(500, 10000), sometimes(3, 50)
 	h.crashUnsynced, h.pauseAtSend = sometimes(1, 10), sometimes(500, 10000)
 	h.crashInStall, h.crashBesideStall = sometimes(1, 4), sometimes(1, 4)
-	h.unfit = sometimes(100, 1500)
+	h.lastChoice = sometimes(100, 1500)
 	h.stallSteps = h.between(2*timeoutSteps, 20*timeoutSteps)
 	h.pauseSteps = h.between(timeoutSteps, 20*timeoutSteps)
 	h.delaySteps = h.between(2*timeoutSteps, 50*timeoutSteps)
@@ -93,18 +93,18 @@ func (h *harshFaults) step() {
 		w.stats.LongDelays++
 		w.event("link from %d to %d stalls until %d", from, to, w.net.order[from][to])
 	}
-	if h.strikes(h.unfit) {
+	if h.strikes(h.lastChoice) {
 		// Rightly or not: safety must not depend on this evidence (B17).
 		s, until := w.victim(), h.until(h.stallSteps)
 		if w.chance(2) {
-			s.stalls.unfit = until
+			s.stalls.lastChoice = until
 		} else {
 			s.stalls.blocked = until
 		}
 		if w.chance(2) {
 			s.stalls.appends = until
 		}
-		w.event("s%d seems unfit to lead until %d", s.i, until)
+		w.event("s%d seems a last choice until %d", s.i, until)
 	}
 	if h.strikes(h.powerCut) {
 		for _, s := range w.members() {
@@ -122,11 +122,11 @@ func (h *harshFaults) step() {
 // whether a stall makes itself a last choice.
 type plainStandings struct{ s *store }
 
-func (p plainStandings) LocalUnfit() bool { return p.s.w.stalled(p.s.stalls.unfit) }
+func (p plainStandings) LocalIsLastChoice() bool { return p.s.w.stalled(p.s.stalls.lastChoice) }
 
 func (p plainStandings) Standing(id raftid.StoreID) standing.Standing {
 	switch {
-	case id == p.s.id && p.LocalUnfit():
+	case id == p.s.id && p.LocalIsLastChoice():
 		return standing.LastChoice
 	case p.s.w.aim.control && !p.s.alive(id):
 		return standing.Down
@@ -225,7 +225,7 @@ func (h *harshFaults) end() {
 	}
 	for _, s := range w.stores {
 		s.stalls.log, s.stalls.pause = 0, 0
-		s.stalls.unfit, s.stalls.blocked, s.stalls.appends = 0, 0, 0
+		s.stalls.lastChoice, s.stalls.blocked, s.stalls.appends = 0, 0, 0
 	}
 	w.net.order = [storesMax][storesMax]int{}
 	for _, p := range w.net.packets {

@@ -116,7 +116,7 @@ func (n *healthNode) Standing(id raftid.StoreID) standing.Standing {
 	return standing.Of(n.member(id), n.members)
 }
 
-func (n *healthNode) LocalUnfit() bool { return n.isLastChoice(n.s.id) }
+func (n *healthNode) LocalIsLastChoice() bool { return n.isLastChoice(n.s.id) }
 
 func (n *healthNode) isLastChoice(id raftid.StoreID) bool {
 	return standing.IsLastChoice(n.member(id), n.members)
@@ -130,7 +130,7 @@ func (s *store) avoids(id raftid.StoreID) bool {
 
 func (n *healthNode) view() *placement.LocalView {
 	v := n.s.localView()
-	v.Unfit, v.Standing = n.isLastChoice, n.Standing
+	v.IsLastChoice, v.Standing = n.isLastChoice, n.Standing
 	return v
 }
 
@@ -144,7 +144,7 @@ func (n *healthNode) report(stats *statspb.StoreStats) {
 	if left := n.falselyImpaired - n.h.w.now; left > verdict.Left {
 		verdict = standing.Verdict{Cause: standing.Slow, Left: left}
 	}
-	stats.Unfit = placement.ReportVerdict(verdict)
+	stats.LastChoice = placement.ReportVerdict(verdict)
 }
 
 func (n *healthNode) tick() {

@@ -17,8 +17,8 @@ type stalls struct {
 	pause  int // the whole process stands still
 	deaf   int // group receives nothing
 	group  raftid.GroupID
-	// It is told that it is unfit to lead, or that its entries reach nobody; and they are really lost.
-	unfit, blocked, appends int
+	// It is told that it is a last choice, or that its entries reach nobody; and they are really lost.
+	lastChoice, blocked, appends int
 }
 
 // stalled reports whether a stall that ends at a step is in effect.

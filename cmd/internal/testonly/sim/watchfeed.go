@@ -32,7 +32,7 @@ func (s *store) openHub() {
 		pageBytes = 64 // pages end within revisions
 	}
 	s.sources = remote.New(remote.Config{
-		Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Mutants: s.w.mut.sources, Unfit: s.avoids,
+		Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Mutants: s.w.mut.sources, Avoid: s.avoids,
 		TrackIdle: func(id pdpb.RegionID, applied uint64) bool { return s.client.TrackIdle(id, applied) },
 	})
 	s.hub = watchsvc.New(watchsvc.Options{

@@ -45,7 +45,7 @@ type condition struct {
 	reno bool
 	// prepare, if set, runs before the load.
 	prepare func(context.Context, *cluster) error
-	// sick makes the target unfit although it runs. Only the other nodes' clients are judged, from sickGrace on.
+	// sick makes the target a poor leader although it runs. Only the other nodes' clients are judged, from sickGrace on.
 	sick bool
 	// findings are those with which the doctor may name a sick target. If there are any, it must also lead nothing.
 	findings []string

@@ -12,21 +12,21 @@ import (
 )
 
 var (
-	penaltyLeft = map[statspb.Unfitness_Cause]series{
-		statspb.Unfitness_RESTARTS: declare(`braid_probation_remaining_seconds{cause="restarts"}`),
-		statspb.Unfitness_BLOCKED:  declare(`braid_probation_remaining_seconds{cause="blocked"}`),
-		statspb.Unfitness_SLOW:     declare(`braid_probation_remaining_seconds{cause="slow"}`),
+	penaltyLeft = map[statspb.LastChoice_Cause]series{
+		statspb.LastChoice_RESTARTS: declare(`braid_probation_remaining_seconds{cause="restarts"}`),
+		statspb.LastChoice_BLOCKED:  declare(`braid_probation_remaining_seconds{cause="blocked"}`),
+		statspb.LastChoice_SLOW:     declare(`braid_probation_remaining_seconds{cause="slow"}`),
 	}
-	configuredLastChoice = map[statspb.Unfitness_Cause]series{
-		statspb.Unfitness_DECLARED:     declare(`braid_last_choice_configured{cause="declared"}`),
-		statspb.Unfitness_LONG_TIMEOUT: declare(`braid_last_choice_configured{cause="election_timeout"}`),
+	configuredLastChoice = map[statspb.LastChoice_Cause]series{
+		statspb.LastChoice_DECLARED:     declare(`braid_last_choice_configured{cause="declared"}`),
+		statspb.LastChoice_LONG_TIMEOUT: declare(`braid_last_choice_configured{cause="election_timeout"}`),
 	}
 	slowRoundTrip  = declare("braid_probation_round_trip_seconds")
 	transferUndone = declare("braid_last_choice_transfer_undone")
 )
 
 // causeOf returns the cause whose series is above zero, and its value. A member reports one cause at most.
-func causeOf(m *doctorpb.Member, causes map[statspb.Unfitness_Cause]series) (_ statspb.Unfitness_Cause, value float64, found bool) {
+func causeOf(m *doctorpb.Member, causes map[statspb.LastChoice_Cause]series) (_ statspb.LastChoice_Cause, value float64, found bool) {
 	for cause, s := range causes {
 		if value, known := s.of(m); known && value > 0 {
 			return cause, value, true
@@ -40,18 +40,18 @@ func hasUndoneTransfer(m *doctorpb.Member) bool {
 	return known && undone > 0
 }
 
-// unfitMember reports a member that a fault has made a last choice.
-func unfitMember(m *doctorpb.Member) *Finding {
+// faultyLastChoice reports a member that a fault has made a last choice.
+func faultyLastChoice(m *doctorpb.Member) *Finding {
 	cause, left, found := causeOf(m, penaltyLeft)
 	if !found {
 		return nil
 	}
-	u := &statspb.Unfitness{Cause: cause}
+	u := &statspb.LastChoice{Cause: cause}
 	if roundTrip, known := slowRoundTrip.of(m); known {
 		u.QuorumSeconds = float32(roundTrip)
 	}
 	f := &Finding{
-		Code: "unfit-member", Severity: Warning, Area: Raft, Summary: name(m) + " " + placement.DescribeUnfitness(u),
+		Code: "unfit-member", Severity: Warning, Area: Raft, Summary: name(m) + " " + placement.DescribeLastChoice(u),
 		Evidence: []string{
 			fmt.Sprintf("it is a last choice for another %v, or longer if the cause returns", time.Duration(left)*time.Second),
 			"it still votes and serves its clients, and leads if no other member can",
@@ -60,11 +60,11 @@ func unfitMember(m *doctorpb.Member) *Finding {
 		Next: []Step{{"Check the distance, bandwidth and load of its links to the other members.", "etcdctl member list --consistency=s -w table"}},
 	}
 	switch cause {
-	case statspb.Unfitness_RESTARTS:
+	case statspb.LastChoice_RESTARTS:
 		f.Evidence = append(f.Evidence, "at least two of its runs within ten minutes ended without a planned stop")
 		f.Next = []Step{readLog(name(m))}
 		f.Next[0].Advice = "Find out on " + name(m) + " why its process ends."
-	case statspb.Unfitness_SLOW:
+	case statspb.LastChoice_SLOW:
 		f.Next[0].Advice += " If it is far away on purpose, restart it with --last-choice."
 	}
 	if hasUndoneTransfer(m) {
@@ -83,7 +83,7 @@ func undoneTransfer(m *doctorpb.Member) *Finding {
 		Code: "transfer-undone", Severity: Warning, Area: Raft,
 		Summary: name(m) + " has passed on the leadership that was transferred to it",
 		Evidence: []string{
-			"it " + placement.DescribeUnfitness(&statspb.Unfitness{Cause: cause}) + ", so it is a last choice and leads only if no other member can",
+			"it " + placement.DescribeLastChoice(&statspb.LastChoice{Cause: cause}) + ", so it is a last choice and leads only if no other member can",
 			"this finding ends ten minutes after the transfer",
 		},
 		Next: []Step{{"Nothing needs repair. If " + name(m) + " is to lead, restart it without that setting. This shows who leads now:", "etcdctl endpoint status --cluster -w table"}},
