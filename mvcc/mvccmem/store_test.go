@@ -28,7 +28,7 @@ func live(key string, mod, create mvcc.Revision, version int64, value string) mv
 	return mvcc.Version{Key: []byte(key), Mod: mod, Create: create, Version: version, Value: []byte(value)}
 }
 
-func TestMemStoreReadsAtRevision(t *testing.T) {
+func TestReadsAtRevision(t *testing.T) {
 	s := New()
 	put(t, s, "1", live("a", 2, 2, 1, "x"), mvcc.Version{Key: []byte("b"), Mod: 2, Sub: 1, Create: 2, Version: 1})
 	put(t, s, "2", live("a", 3, 2, 2, "y"))
@@ -49,7 +49,7 @@ func TestMemStoreReadsAtRevision(t *testing.T) {
 	}
 }
 
-func TestMemStoreCrashReturnsToFlush(t *testing.T) {
+func TestCrashReturnsToFlush(t *testing.T) {
 	s := New()
 	put(t, s, "1", live("a", 2, 2, 1, "x"))
 	s.Flush()
@@ -67,7 +67,7 @@ func TestMemStoreCrashReturnsToFlush(t *testing.T) {
 	}
 }
 
-func TestMemStoreSlotTaken(t *testing.T) {
+func TestSlotTaken(t *testing.T) {
 	s := New()
 	put(t, s, "1", live("a", 2, 2, 1, "x"))
 	b := s.NewBatch()
@@ -81,7 +81,7 @@ func TestMemStoreSlotTaken(t *testing.T) {
 	}
 }
 
-func TestMemStoreImportKinds(t *testing.T) {
+func TestImportKinds(t *testing.T) {
 	src := New()
 	put(t, src, "9", live("a", 9, 9, 1, "new"))
 	data, pos := src.ExportSpan(7, mvcc.Span{})
@@ -108,7 +108,7 @@ func TestMemStoreImportKinds(t *testing.T) {
 	}
 }
 
-func TestMemStoreGCKeepsTombstoneAtFloor(t *testing.T) {
+func TestGCKeepsTombstoneAtFloor(t *testing.T) {
 	s := New()
 	put(t, s, "1", live("a", 2, 2, 1, "x"), live("b", 3, 3, 1, "y"))
 	put(t, s, "2", mvcc.Version{Key: []byte("a"), Mod: 4})
