@@ -388,7 +388,6 @@ func (n *labNode) LastIndex() uint64            { return n.base + uint64(len(n.t
 func (n *labNode) Committed() uint64            { return n.known }
 func (n *labNode) TermAt(uint64) (uint64, bool) { return 0, false }
 func (n *labNode) Transfer(raftid.ReplicaID)    {}
-func (n *labNode) Campaign()                    {}
 func (n *labNode) Detach(f func())              { f(); n.work = true }
 func (n *labNode) Later(d raftstore.Deferred)   { d.Run() }
 func (n *labNode) Truncate(uint64)              {}

@@ -122,9 +122,6 @@ func (g *Group) Transfer(to raftid.ReplicaID) {
 	g.rn.TransferLeader(uint64(to))
 }
 
-// Campaign implements Handle.
-func (g *Group) Campaign() { g.startElection() }
-
 // Truncate implements Handle. The machine names what it no longer needs (D6); some entries stay
 // for followers, see GroupConfig.KeepEntries.
 func (g *Group) Truncate(index uint64) {

@@ -39,8 +39,6 @@ type Handle interface {
 	ReadIndex(ctx []byte)
 	// Transfer hands leadership to another replica.
 	Transfer(to raftid.ReplicaID)
-	// Campaign starts an election here.
-	Campaign()
 	// Truncate lets the log forget entries through index (D6: never above the flushed position).
 	Truncate(index uint64)
 	// Checkpoint writes the state of a machine that lives in memory into the log store, as of

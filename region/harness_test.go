@@ -42,7 +42,6 @@ func (f *fakeLog) LastIndex() uint64            { return f.first + uint64(len(f.
 func (f *fakeLog) Committed() uint64            { return f.committed }
 func (f *fakeLog) ReadIndex(ctx []byte)         { f.reads = append(f.reads, ctx) }
 func (f *fakeLog) Transfer(raftid.ReplicaID)    {}
-func (f *fakeLog) Campaign()                    {}
 func (f *fakeLog) Later(d raftstore.Deferred)   { d.Run() }
 func (f *fakeLog) Detach(fn func())             { f.detached = fn }
 func (f *fakeLog) ConfState() *raftpb.ConfState { return &raftpb.ConfState{} }

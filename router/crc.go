@@ -1,9 +1,6 @@
 package router
 
-import (
-	"braid/mvcc"
-	"braid/region/regionpb"
-)
+import "braid/mvcc"
 
 // HashRecord stands for one version of one key in a hash of the store: its place in the order and
 // the checksum of what etcd hashes for it. Values need not travel (C6).
@@ -12,9 +9,4 @@ type HashRecord struct {
 	Sub int64
 	Len int    // bytes that the checksum covers
 	CRC uint32 // CRC-32C of these bytes
-}
-
-// Sum makes the record of a version.
-func Sum(r *mvcc.HashRecord) HashRecord {
-	return HashRecord(regionpb.Checksum(r))
 }

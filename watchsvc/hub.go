@@ -483,17 +483,6 @@ func (f *Feed) Since(after mvcc.Revision, revsMax, bytesMax int) (events []mvcc.
 	return x.Events, x.Through, !x.Gap
 }
 
-// RecentKeys appends the keys of up to so many of the region's newest events, as far as the window has them.
-func (f *Feed) RecentKeys(dst [][]byte, most int) [][]byte {
-	f.hub.win.Lock()
-	defer f.hub.win.Unlock()
-	events := f.s.events
-	for _, e := range events[max(0, len(events)-most):] {
-		dst = append(dst, e.Key)
-	}
-	return dst
-}
-
 // Through is the revision through which the region's events were fed, or are known not to exist.
 func (f *Feed) Through() mvcc.Revision {
 	complete := f.s.live.CompleteThrough()

@@ -8,9 +8,6 @@ import (
 	"braid/mvcc"
 )
 
-// Discard removes everything from a span that belongs to no group here, and returns when that is durable.
-func (e *Engine) Discard(span mvcc.Span) error { return e.drop(span, nil) }
-
 // Drop atomically removes a span's versions, index entries and records and the positions of some groups, and returns
 // when that is durable (X2). If there is nothing to remove it writes nothing and returns false. Nothing may write
 // to the span meanwhile. Files that also hold other spans keep their size until Reclaim.

@@ -184,3 +184,6 @@ func TestReclaimAll(t *testing.T) {
 		t.Errorf("ReclaimAll: %d bytes, want under %d: %v", live(), limit, err)
 	}
 }
+
+// Discard is Drop without its check for an empty span.
+func (e *Engine) Discard(span mvcc.Span) error { return e.drop(span, nil) }

@@ -67,10 +67,3 @@ func ReadCore(d *pdpb.Dec) *Core {
 	c.hashes = readHashes(d)
 	return c
 }
-
-// LoadState decodes what AppendState wrote and returns the bytes behind it.
-func LoadState(b []byte) (c *Core, rest []byte, err error) {
-	d := pdpb.NewDec(b)
-	c = ReadCore(d)
-	return c, d.Rest(), d.Err()
-}

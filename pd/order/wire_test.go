@@ -99,3 +99,10 @@ func FuzzWire(f *testing.F) {
 		}
 	})
 }
+
+// LoadState decodes what AppendState wrote and returns the bytes behind it.
+func LoadState(b []byte) (c *Core, rest []byte, err error) {
+	d := pdpb.NewDec(b)
+	c = ReadCore(d)
+	return c, d.Rest(), d.Err()
+}

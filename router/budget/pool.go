@@ -252,12 +252,8 @@ type Hold struct {
 // HoldFor charges memory that is already allocated, even beyond the capacity. The client may be nil.
 func (p *Pool) HoldFor(c *Client, bytes int64) *Hold { return p.seal(&Account{Client: c}, bytes) }
 
-// Acquire waits for room for a message of known size. One above Limits.Max waits for that much.
-func (p *Pool) Acquire(ctx context.Context, bytes int64) (*Hold, error) {
-	return p.AcquireFor(ctx, nil, bytes, 1)
-}
-
-// AcquireFor is Acquire on behalf of a client, which may be nil. It takes so many of Limits.Waiters while it waits.
+// AcquireFor waits for room for a message of known size, on behalf of a client, which may be nil. One above Limits.Max
+// waits for that much. It takes so many of Limits.Waiters while it waits.
 func (p *Pool) AcquireFor(ctx context.Context, c *Client, bytes int64, places int) (*Hold, error) {
 	return p.acquire(ctx, &Account{Client: c}, bytes, places)
 }

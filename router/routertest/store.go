@@ -378,7 +378,7 @@ func (s *Store) hash(span mvcc.Span, req router.HashRequest) ([]router.HashRecor
 	var records []router.HashRecord
 	for i := range list {
 		rec.SetVersion(&list[i])
-		records = append(records, router.Sum(&rec))
+		records = append(records, router.HashRecord(regionpb.Checksum(&rec)))
 	}
 	return records, nil
 }

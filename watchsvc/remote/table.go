@@ -268,16 +268,6 @@ func (s *Service) Feed(id pdpb.RegionID, events []mvcc.Version, through mvcc.Rev
 	}
 }
 
-// RecentKeys appends the keys of a local replica's newest events, up to limit.
-func (s *Service) RecentKeys(dst [][]byte, id pdpb.RegionID, limit int) [][]byte {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r := s.replicas[id]; r != nil {
-		return s.segments[s.find(r.span.Start)].feed.RecentKeys(dst, limit)
-	}
-	return dst
-}
-
 // find returns the index of the segment that contains key.
 func (s *Service) find(key []byte) int {
 	return sort.Search(len(s.segments), func(i int) bool { return bytes.Compare(s.segments[i].span.Start, key) > 0 }) - 1
