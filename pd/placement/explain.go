@@ -179,7 +179,11 @@ func (e *explainer) activity() {
 	case !e.measured(r) || !e.settled():
 		e.add("balancing waits for the statistics of %d region(s)", e.unsettled)
 	}
-	if e.now < r.heldUntil {
+	switch {
+	case e.now >= r.heldUntil:
+	case r.last != nil && r.last.Result == resultRefused:
+		e.add("its leader refused the last move; not balanced for another %v", e.until(r.heldUntil))
+	default:
 		e.add("placed manually; not balanced for another %v", e.until(r.heldUntil))
 	}
 }

@@ -135,7 +135,7 @@ func (s *scheduler) reviewOperators() {
 		case o.Kind == MoveReplica && o.Result == ResultDone:
 			r.left, r.leftAt, r.changedAt = o.from, s.now, s.now
 		case o.Result == resultRefused: // another copy would be refused too
-			r.changedAt = s.now
+			r.heldUntil = s.now + s.policy.Rest
 		case o.Kind == MergeRegions && o.Result == ResultDone:
 			s.inheritRest(r)
 		case o.Kind == TransferLeader:

@@ -142,6 +142,9 @@ func TestRefusedMovesDoNotBlockRepair(t *testing.T) {
 	if w.copies == 0 {
 		t.Fatal("no move evens out the stores")
 	}
+	if w.advance(9 * time.Minute); w.copies > len(w.dir.Regions) {
+		t.Errorf("%d copies of %d regions whose moves are refused", w.copies, len(w.dir.Regions))
+	}
 	w.down[2] = true
 	w.advance(10 * time.Minute)
 	if membership.HasReplicas(&w.dir, 2) {
