@@ -100,7 +100,7 @@ func (p *peer) admit(h *hello) error {
 }
 
 func (p *peer) oldReleaseError() error {
-	return fmt.Errorf("%w (member %s; member %s needs 0.8 or later)", ErrOldRelease, p.id, p.t.cfg.Self)
+	return fmt.Errorf("member %s %w, and must be upgraded to work with member %s", p.id, ErrOldRelease, p.t.cfg.Self)
 }
 
 // agree compares what all stores must have in common.

@@ -29,7 +29,7 @@ type Gatekeeper interface {
 type Responder func(ctx context.Context, request []byte) ([]byte, error)
 
 // ErrOldRelease refuses a peer that lacks introductions or claims. Nothing else tells the releases before 0.8 apart.
-var ErrOldRelease = errors.New("the peer runs a release before 0.8")
+var ErrOldRelease = errors.New("runs a release before 0.8")
 
 // ErrWrongPeer means that a peer's address leads to another node, as while DNS lags. That node's response says nothing
 // about this store, so it is not reported to Config.Refused. Gatekeeper.Introduce may wrap it.
@@ -75,7 +75,7 @@ func Introduce(ctx context.Context, cfg Config, url string, request []byte) ([]b
 func sendIntroduction(ctx context.Context, conn *grpc.ClientConn, request []byte) (response []byte, err error) {
 	err = conn.Invoke(ctx, methodIntroduce, request, &response)
 	if status.Code(err) == codes.Unimplemented {
-		err = ErrOldRelease
+		err = fmt.Errorf("the peer %w", ErrOldRelease)
 	}
 	return response, explainProtocol(err)
 }

@@ -70,11 +70,14 @@ func (c *Cluster) generations() []Finding {
 	return []Finding{f}
 }
 
-// splitGenerations returns the surveys of the first one's generation, and the reporting nodes of all others.
+// splitGenerations returns the surveys of the first known generation, and the reporting nodes of all others. A survey
+// that names none is no evidence of a second.
 func splitGenerations(surveys []*doctorpb.Survey) (same []*doctorpb.Survey, rivals []*doctorpb.Rival) {
+	generation := ""
 	for _, s := range surveys {
+		generation = cmp.Or(generation, s.Generation)
 		rivals = append(rivals, s.Rivals...)
-		if s.Generation == surveys[0].Generation {
+		if s.Generation == generation || s.Generation == "" {
 			same = append(same, s)
 			continue
 		}

@@ -14,7 +14,7 @@ func TestEndpointsOfTwoGenerations(t *testing.T) {
 	survey := func(node, generation string) *doctorpb.Survey {
 		return &doctorpb.Survey{Generation: generation, Members: []*doctorpb.Member{{Name: node, Report: &doctorpb.NodeReport{}}}}
 	}
-	for other, want := range map[string]bool{"first": false, "second": true} {
+	for other, want := range map[string]bool{"first": false, "": false, "second": true} {
 		merged, err := Merge([]*doctorpb.Survey{survey("n1", "first"), survey("n2", other)})
 		if err == nil {
 			merged, err = Merge([]*doctorpb.Survey{merged}) // as after asking the missing members
