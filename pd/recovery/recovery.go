@@ -60,8 +60,8 @@ func NewRound(dir *order.Directory, lost []raftid.StoreID) (*Round, error) {
 	switch {
 	case dir.Mode != pdpb.MultiGroup:
 		return nil, errors.New("a single-group cluster with a quorum needs no recovery; remove the members with etcdctl member remove")
-	case c == nil || c.Level < pdpb.LevelRecovery:
-		return nil, fmt.Errorf("online recovery needs cluster version %d, which must be reached before members are lost; recover offline", pdpb.LevelRecovery)
+	case c == nil:
+		return nil, errors.New("the cluster has no member table yet; recover offline")
 	case !c.PD.QuorumOf(r.survives):
 		return nil, errors.New("the placement group has no quorum without these members; recover offline")
 	}
