@@ -56,10 +56,7 @@ func (p *promotion) describeLoss(plan *standbypb.ForceResponse) {
 }
 
 func (p *promotion) describeLeases(r *standbypb.ForceResponse) {
-	switch ids := r.UnknownLeaseIds; {
-	case r.AssumedTtl == 0: // release 0.3 does not list them
-		p.Say("A lease whose TTL the standby had not read yet gets 60 seconds.")
-	case r.UnknownLeases > 0:
+	if ids := r.UnknownLeaseIds; r.UnknownLeases > 0 {
 		p.Say("WARNING: the TTL of %s is unknown. Each gets %d seconds, and then loses its keys. The first are %s; -o json lists more.",
 			doctor.Count(int(r.UnknownLeases), "lease"), r.AssumedTtl, strings.Join(leaseIDs(ids[:min(len(ids), 10)]), ", "))
 	}

@@ -125,7 +125,7 @@ func (s *Server) describeReplica(r *adminpb.Region) bool {
 }
 
 // EachRegion calls fn with every region in key order, a page at a time, until fn fails. With fromLeaders the regions
-// describe their leaders' replicas; release 0.2 ignores that.
+// describe their leaders' replicas.
 func EachRegion(ctx context.Context, c adminpb.AdminClient, fromLeaders bool, fn func(*adminpb.Region) error) error {
 	var from []byte
 	for {
