@@ -66,7 +66,7 @@ const (
 	Zone        = 122 // the receiver's zone
 
 	UsagePage    = 123 // the sizes of a replica's keys
-	UsageTraffic = 124 // the request rates at the receiver's gateway; likewise
+	UsageTraffic = 124 // the request rates at the receiver's gateway
 )
 
 // Disks (130).
@@ -94,5 +94,5 @@ const (
 // Authentication (170 to 171).
 const (
 	TokenList  = 170 // the receiver's simple tokens, for a member that starts
-	FenceHolds = 171 // the sender's requests for which settings changes wait; likewise
+	FenceHolds = 171 // the sender's requests for which settings changes wait
 )

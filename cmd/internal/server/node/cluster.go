@@ -24,7 +24,7 @@ type clusterView struct {
 func (c *clusterView) ClusterID() uint64 { return c.n.cluster }
 func (c *clusterView) MemberID() uint64  { return uint64(c.n.self) }
 
-// Members lists the member table, or at level 1 the directory's stores.
+// Members lists the member table.
 func (c *clusterView) Members(ctx context.Context, linearizable bool) ([]*pb.Member, error) {
 	if linearizable {
 		if err := c.syncMembers(ctx); err != nil {
