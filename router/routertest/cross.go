@@ -181,6 +181,10 @@ func (s *Store) Prepare(ctx context.Context, _ pdpb.Descriptor, req *regionpb.Pr
 		s.cross.held[id] = locks
 		delete(s.cross.held, req.LockedAs)
 	}
+	if rev, ended := s.cross.ended[id]; ended && rev == 0 { // the abort has overtaken this prepare
+		s.end(id, 0)
+		return 0, regionpb.ErrorOf(regionpb.Aborted)
+	}
 	if s.cross.held[id][req.Region] == nil {
 		return 0, regionpb.ErrorOf(regionpb.LockLost)
 	}
