@@ -27,9 +27,9 @@ type Follower struct {
 	Peers Peers
 
 	provers map[pdpb.RegionID]raftid.StoreID // for a postponed salvage
-	blocker pdpb.RegionID                      // had no proof when the quarantine was last checked
-	best    int                                // the most regions that were ever settled
-	idle    int                                // steps since that rose
+	blocker pdpb.RegionID                    // had no proof when the quarantine was last checked
+	best    int                              // the most regions that were ever settled
+	idle    int                              // steps since that rose
 }
 
 // Step is what the node must do next.

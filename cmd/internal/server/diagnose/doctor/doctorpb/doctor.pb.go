@@ -135,7 +135,7 @@ type Survey struct {
 	Usage         []*usagepb.Report `protobuf:"bytes,10,rep,name=usage,proto3" json:"usage,omitempty"`
 	UsageError    string            `protobuf:"bytes,11,opt,name=usage_error,json=usageError,proto3" json:"usage_error,omitempty"`
 	Generation    string            `protobuf:"bytes,12,opt,name=generation,proto3" json:"generation,omitempty"`
-	Rivals        []*Rival          `protobuf:"bytes,13,rep,name=rivals,proto3" json:"rivals,omitempty"`         // found by merging surveys
+	Rivals        []*Rival          `protobuf:"bytes,13,rep,name=rivals,proto3" json:"rivals,omitempty"` // found by merging surveys
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -526,10 +526,10 @@ type NodeReport struct {
 	Standby              *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                                                                                                  // absent if the cluster never was a standby
 	DownSince            map[uint64]int64                 `protobuf:"bytes,23,rep,name=down_since,json=downSince,proto3" json:"down_since,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member: when the node lost it, in Unix milliseconds
 	Overload             *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`
-	Tenants              []*limitpb.Tenant                `protobuf:"bytes,32,rep,name=tenants,proto3" json:"tenants,omitempty"`                                                                                                  // the node's own traffic, and sizes from PD's leader; the first 100
-	IgnoredLimits        []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"`                                                                 // from PD's leader; printable
-	FullPrefixes         []string                         `protobuf:"bytes,31,rep,name=full_prefixes,json=fullPrefixes,proto3" json:"full_prefixes,omitempty"`                                                                    // the first 100; printable
-	AuditLoss            *AuditLoss                       `protobuf:"bytes,25,opt,name=audit_loss,json=auditLoss,proto3" json:"audit_loss,omitempty"`                                                                             // absent if no record was dropped
+	Tenants              []*limitpb.Tenant                `protobuf:"bytes,32,rep,name=tenants,proto3" json:"tenants,omitempty"`                                  // the node's own traffic, and sizes from PD's leader; the first 100
+	IgnoredLimits        []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"` // from PD's leader; printable
+	FullPrefixes         []string                         `protobuf:"bytes,31,rep,name=full_prefixes,json=fullPrefixes,proto3" json:"full_prefixes,omitempty"`    // the first 100; printable
+	AuditLoss            *AuditLoss                       `protobuf:"bytes,25,opt,name=audit_loss,json=auditLoss,proto3" json:"audit_loss,omitempty"`             // absent if no record was dropped
 	Rivals               []*Rival                         `protobuf:"bytes,26,rep,name=rivals,proto3" json:"rivals,omitempty"`
 	AdvertisedPeerUrls   []string                         `protobuf:"bytes,27,rep,name=advertised_peer_urls,json=advertisedPeerUrls,proto3" json:"advertised_peer_urls,omitempty"`
 	ExpiringCertificates []*Certificate                   `protobuf:"bytes,28,rep,name=expiring_certificates,json=expiringCertificates,proto3" json:"expiring_certificates,omitempty"`
@@ -1852,7 +1852,7 @@ func (x *HistoryRequest) GetEndKey() []byte {
 
 type History struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Periods       []*History_Period      `protobuf:"bytes,1,rep,name=periods,proto3" json:"periods,omitempty"`   // newest first
+	Periods       []*History_Period      `protobuf:"bytes,1,rep,name=periods,proto3" json:"periods,omitempty"` // newest first
 	Requests      *RequestHistory        `protobuf:"bytes,2,opt,name=requests,proto3" json:"requests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
