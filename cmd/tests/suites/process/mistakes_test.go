@@ -96,7 +96,7 @@ func TestNewNodeLogsOneVersionStep(t *testing.T) {
 		if !strings.Contains(log, raised) {
 			return errors.New(log)
 		}
-		if strings.Contains(log, `"to":2`) || strings.Count(log, "now requires a release") != 1 {
+		if strings.Contains(log, `"to":2`) || strings.Count(log, raised) != 1 {
 			t.Error(log)
 		}
 		return nil
