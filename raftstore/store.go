@@ -252,14 +252,7 @@ func (s *Store) Remove(id raftid.GroupID) error {
 	return nil
 }
 
-// Wake calls the machine's Work soon.
-func (s *Store) Wake(id raftid.GroupID) {
-	if r := s.replica(id); r != nil {
-		r.post(func(m *mail) { m.in.Work = true })
-	}
-}
-
-// Waker returns a function that does what Wake does, without looking the group up. It does
+// Waker returns a function that has the machine's Work called soon. It does
 // nothing before the group is added and after it is removed.
 func (s *Store) Waker(id raftid.GroupID) func() {
 	var known atomic.Pointer[replica]

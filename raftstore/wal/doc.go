@@ -23,7 +23,7 @@
 //
 // Memory: 24 bytes for each entry that the log holds (TestSlotBytes), Options.CacheBytes of recent
 // entries, what is queued, the last checkpoint of each group, one batch. Queue: Append cannot
-// refuse, since raft cannot take back what it hands out. QueuedBytes and Full show how far the disk
+// refuse, since raft cannot take back what it hands out. Stats and Full show how far the disk
 // is behind; who feeds raft stops at Full, so the queue is bounded by Options.QueueBytesMax plus what
 // is then under way. A batch: Options.BatchBytesMax, or one larger record (B9: bulk in front of the
 // placement group's records is bounded; SetPriority puts those first). A record may be larger than

@@ -75,3 +75,6 @@ func (c *change) String() string {
 	}
 	return out
 }
+
+// QueuedBytes is how much was appended and is not yet durable.
+func (l *Log) QueuedBytes() int64 { return l.queuedBytes.Load() }

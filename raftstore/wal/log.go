@@ -289,10 +289,7 @@ func (l *Log) Group(id raftid.GroupID) *GroupLog {
 	return g
 }
 
-// QueuedBytes is how much was appended and is not yet durable.
-func (l *Log) QueuedBytes() int64 { return l.queuedBytes.Load() }
-
-// Full says that QueuedBytes has reached Options.QueueBytesMax. Append does not refuse, because
+// Full says that Stats.QueuedBytes has reached Options.QueueBytesMax. Append does not refuse, because
 // raft cannot take back what it has handed out; whoever feeds raft must stop while the log is
 // full: refuse proposals, leave messages with entries unread. So the queue is bounded by the
 // limit and what is then still under way.

@@ -42,9 +42,6 @@ type Replica struct {
 // ID returns the id of the region.
 func (r *Replica) ID() pdpb.RegionID { return r.id }
 
-// Self returns the id of the replica in its group.
-func (r *Replica) Self() raftid.ReplicaID { return r.self }
-
 // Initialized reports whether the replica has state. One that has none waits for a snapshot (D4).
 func (r *Replica) Initialized() bool { return r.initialized.Load() }
 

@@ -72,11 +72,6 @@ type Split struct {
 	Auto  bool // the child's Descriptor.AutoSplit
 }
 
-// Silent says whether the entry has nothing to order.
-func (e *Entry) Silent() bool {
-	return len(e.Commands) == 0 && len(e.Prepares) == 0 && e.Split == nil && e.Import == nil
-}
-
 // Count is the number of revisions the entry consumes when it is not void.
 func (e *Entry) Count() uint64 {
 	if e.Import != nil {
