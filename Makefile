@@ -147,7 +147,7 @@ etcd-clients: build ## etcd's tests of clientv3's concurrency, recipes, leasing,
 etcd-e2e: build ## etcd's e2e suite (ARGS)
 	cmd/tests/suites/etcdsuites/e2e $(BIN) $(ARGS)
 
-kubernetes: build ## Kubernetes on three processes: ARGS selects checks; KUBERNETES_PROGRAMS avoids building it
+kubernetes: build ## Kubernetes on real clusters: ARGS selects checks; KUBERNETES_PROGRAMS avoids building it
 	cd cmd/tests && $(GO) run ./suites/kubernetes -braid $(abspath $(BIN)) $(ARGS)
 
 kubeadm: ## kubeadm on real kubelets, with the image as its etcd, and the runbooks; needs root (ARGS)

@@ -93,7 +93,7 @@ ci:
     limit: 15m
   - name: applications
     needs: [program npm]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./suites/applications
+    run: go -C cmd/tests test -v -count=1 -short -timeout 10m ./suites/applications
     skips: needs -enable
     limit: 15m
   - name: leases
@@ -265,9 +265,7 @@ release:
 
   # The API and the stored data, also across releases
   - name: differential
-    run: |
-      go -C cmd/tests run ./suites/differential -n 20000 -out "$PWD/bin"
-      go -C cmd/tests run ./suites/differential -drained -out "$PWD/bin"
+    run: go -C cmd/tests run ./suites/differential -n 20000 -out "$PWD/bin"
     limit: 1h
   # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
   # With empty caches, most of this step's time goes into building every release.
@@ -319,13 +317,6 @@ release:
     needs: [namespaces]
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 8 ./suites/failover
     limit: 30m
-  # A round counts only with 100 writes a second, so this comes last, when a whole run's lanes are ending.
-  - name: etcd-robustness
-    needs: [namespaces, program strace]
-    run: |
-      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/etcdrobustness
-      make etcd-robustness ARGS='-rounds 5'
-    limit: 1h
 
   # Steps that need the machine to themselves
   # A mount namespace that another step creates would keep a copy of this one's mounts, and so its devices busy.
@@ -336,7 +327,14 @@ release:
       make robustness ARGS='-power-cuts -rounds 3'
     limit: 30m
     alone: true
-  # Beside other steps, five nodes whose regions split, merge and move do not reach 100 writes a second.
+  # A round of these two counts only with 100 writes a second, which their clusters do not reach beside other steps.
+  - name: etcd-robustness
+    needs: [namespaces, program strace]
+    run: |
+      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/etcdrobustness
+      make etcd-robustness ARGS='-rounds 4'
+    limit: 1h
+    alone: true
   - name: etcd-churn
     needs: [namespaces, program strace]
     run: make etcd-robustness ARGS='-nodes 5 -rounds 1 -churn'
@@ -386,6 +384,13 @@ long:
       make kubernetes ARGS='load load2 controllers consistency'
       make kubernetes ARGS='-kill load controllers'
     limit: 3h
+  # The release check runs these on the large cluster.
+  - name: small-clusters
+    needs: [namespaces]
+    run: |
+      SMALL=1 make etcd-clients
+      SMALL=1 make kubernetes ARGS=storage
+    limit: 2h
 
   # Admission, authorization and limits
   - name: overload
@@ -442,7 +447,8 @@ long:
   - name: etcd-robustness
     needs: [namespaces, program strace]
     run: |
-      make etcd-robustness ARGS='-rounds 15'
+      make etcd-robustness ARGS='-rounds 10'
+      make etcd-robustness ARGS='-nodes 3 -rounds 5'
       make etcd-robustness ARGS='-nodes 5 -rounds 5 -churn'
     limit: 3h
 

@@ -56,6 +56,8 @@ type Runner struct {
 	Disks []*proc.Disk
 	// Retire disposes of a removed member's data directory.
 	Retire func(*proc.Node) error
+	// Drained, if set, is a node that takes no replicas.
+	Drained *proc.Node
 	// Survivors is how many nodes, from the first on, keep their process under every Kind but KillAll.
 	Survivors int
 	// BeforeRepair, if set, runs at the end of a pause, a crash loop or a fault of links or certificates.

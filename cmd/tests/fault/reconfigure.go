@@ -80,7 +80,9 @@ func (r *Runner) moveReplica(ctx context.Context, crash bool) error {
 	if r.Rand.IntN(2) == 0 {
 		from = group.Voters[r.Rand.IntN(len(group.Voters))]
 	}
-	spare := slices.DeleteFunc(r.Rand.Perm(len(r.Cluster.Nodes)), func(i int) bool { return slices.Contains(group.Voters, i) })
+	spare := slices.DeleteFunc(r.Rand.Perm(len(r.Cluster.Nodes)), func(i int) bool {
+		return slices.Contains(group.Voters, i) || r.Cluster.Nodes[i] == r.Drained
+	})
 	if len(spare) == 0 {
 		return fmt.Errorf("region %s has a replica on every node", region)
 	}

@@ -18,7 +18,7 @@ import (
 const suitesDir = "cmd/tests"
 
 // suiteTools are programs in cmd/tests that check nothing.
-var suiteTools = []string{"etcdbin/build", "pgo", "tiers", "tiers/conda"}
+var suiteTools = []string{"etcdbin/build", "largecluster/asetcd", "pgo", "tiers", "tiers/conda"}
 
 var (
 	makeRule    = regexp.MustCompile(`(?m)^([a-z0-9-]+):.*\n((?:\t.*\n)+)`)

@@ -4,16 +4,15 @@ package applications
 import (
 	"context"
 	"flag"
-	"fmt"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"braid/cmd/tests/largecluster"
 	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
@@ -40,7 +39,7 @@ func skipUnlessEnabled(t *testing.T) {
 	}
 }
 
-// cluster is three nodes of Braid or etcd.
+// cluster is Braid's large cluster, or three nodes of etcd.
 type cluster struct{ *tc.Cluster }
 
 // security is what an application gets under -production.
@@ -67,13 +66,13 @@ func (s security) start(c *tc.Cluster) cluster {
 // onStores runs a test on a new Braid cluster with these ascending region boundaries, and with -enable on etcd too.
 func onStores(t *testing.T, s security, boundaries []string, test func(*testing.T, cluster)) {
 	t.Run("braid", func(t *testing.T) {
-		var keys []string
-		for _, key := range boundaries {
-			keys = append(keys, fmt.Sprintf("0x%x", key))
-		}
-		c := s.start(tc.New(t, bounds, tc.Braid(t), 3, "--region-split-keys="+strings.Join(keys, ",")))
+		c := s.start(tc.New(t, bounds, tc.Braid(t), largecluster.Members, largecluster.Flags(boundaries)...))
+		layout := tc.Value(largecluster.Arrange(bounds.Context(t), c.Cluster.Cluster, tc.WithDefaults(c.Flags, c.CertFlags("--")...)...))(t)
+		// An application that prefers its first endpoint then uses the member without replicas.
+		c.Nodes = layout.Nodes
 		test(t, c)
 		c.checkSpread(boundaries)
+		tc.Must(t, layout.Check(bounds.Context(t)))
 	})
 	if *enable {
 		t.Run("etcd", func(t *testing.T) { test(t, s.start(tc.New(t, bounds, tc.Etcd(t), 3))) })
@@ -115,7 +114,11 @@ func (c cluster) history(span tc.Span) []tc.Event {
 func (c cluster) killInTurn(progress func(when string)) {
 	c.T.Helper()
 	progress("at the start")
-	for _, n := range c.Nodes {
+	victims := c.Nodes
+	if testing.Short() {
+		victims = victims[:3] // one member of each kind
+	}
+	for _, n := range victims {
 		c.KillNodes(n)
 		progress("without " + n.Name)
 		c.StartNodes(n)

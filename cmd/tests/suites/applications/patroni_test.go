@@ -34,7 +34,7 @@ func TestPatroni(t *testing.T) {
 
 		// The replica may take over only through the expiry of a lease, which must also work without a node.
 		tc.Must(t, primary.Crash(bounds.Context(t)))
-		c.KillNodes(c.Nodes[0])
+		c.KillNodes(c.Leader())
 		bounds.Eventually(t, "the failover", func(ctx context.Context) error {
 			_, err := replica.Status(ctx, patroni.Primary)
 			if err != nil {

@@ -16,7 +16,8 @@ const toozResult = `\b58 passed, 16 skipped, 2 deselected\b`
 // pytest matches parts of names, so the last term keeps the tests whose names extend the second one's.
 const toozSelection = "not test_connection_error_bad_host and (not test_lock_context_manager_acquire_argument or acquire_argument_)"
 
-// tooz's tests take one address and tolerate no failed request. They therefore run once without each node.
+// tooz's tests take one address and tolerate no failed request. They therefore run once at each node, while
+// the next one is down.
 func TestTooz(t *testing.T) {
 	skipUnlessEnabled(t)
 	dir := tc.Value(install.Cached("tooz",
@@ -34,16 +35,17 @@ func TestTooz(t *testing.T) {
 			options.Set("cert_cert", c.TLS.CertFile)
 			options.Set("cert_key", c.TLS.KeyFile)
 		}
-		for _, n := range c.Nodes {
-			c.KillNodes(n)
+		for i, n := range c.Nodes {
+			down := c.Nodes[(i+1)%len(c.Nodes)]
+			c.KillNodes(down)
 			c.awaitReads()
 			pytest := bounds.Prepare(t, filepath.Join(dir, "bin", "python"), "-m", "pytest", "-q", "-p", "no:cacheprovider", "--disable-warnings",
 				"--pyargs", "tooz.tests.test_coordination", "-k", toozSelection)
 			pytest.Cmd.Dir = t.TempDir()
 			pytest.Cmd.Env = append(pytest.Cmd.Env, "HOME="+c.Dir, "PYTHONPATH="+install.PythonPath(dir),
-				"TOOZ_TEST_URL=etcd3+"+c.Running()[0].ClientURL()+"?"+options.Encode())
+				"TOOZ_TEST_URL=etcd3+"+n.ClientURL()+"?"+options.Encode())
 			pytest.Start().Succeeds(toozResult)
-			c.StartNodes(n)
+			c.StartNodes(down)
 		}
 	})
 }

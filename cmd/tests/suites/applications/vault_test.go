@@ -141,7 +141,7 @@ func TestVault(t *testing.T) {
 
 		// The standby has cached no secret. It takes over when the lock's lease expires.
 		tc.Must(t, active.Kill())
-		c.KillNodes(c.Nodes[0])
+		c.KillNodes(c.Leader())
 		standby.awaitActive(t)
 		for _, item := range acked {
 			var secret struct{ Data struct{ Item int } }

@@ -20,7 +20,7 @@ import (
 // TestBraid is the short form of the command. BRAID_BIN names a binary; without it braid is built
 // from the repository.
 func TestBraid(t *testing.T) {
-	o := options{seed: 1, n: 6000, regions: true, audit: 250, restart: 2000,
+	o := options{seed: 1, n: 6000, regions: true, large: true, audit: 250, restart: 2000,
 		shrinkTime: 30 * time.Second, perSession: 6000, stopAfterDiff: 1, out: t.TempDir()}
 	if testing.Short() {
 		o.n, o.restart = 1200, 700

@@ -31,7 +31,7 @@ func TestUnaryWithoutHalfClose(t *testing.T) {
 			defer cancel()
 			// A large request is admitted differently.
 			for i, size := range []int{1, 1 << 20} {
-				stream, err := target.conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Put_FullMethodName)
+				stream, err := target.conn().NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Put_FullMethodName)
 				if err == nil {
 					err = stream.SendMsg(&pb.PutRequest{Key: []byte("k"), Value: slices.Repeat([]byte{1}, size)})
 				}

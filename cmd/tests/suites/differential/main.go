@@ -1,7 +1,7 @@
-// Command differential drives the same random requests at a real etcd and at braid with one
-// region, with seven, and as a single group, and compares whole answers: every field, every error's
-// code and text. etcd is the specification; a difference is a bug or stands in accepted.go with its
-// reason.
+// Command differential drives the same random requests at a real etcd and at braid: the large
+// cluster, and single nodes with one region, with seven, and as a single group. It compares whole
+// answers: every field, every error's code and text. etcd is the specification; a difference is a
+// bug or stands in accepted.go with its reason.
 //
 // Requests are a pure function of the seed. What differs is shrunk on fresh stores to a short
 // sequence, printed and written to a file that -replay runs again.
@@ -30,7 +30,7 @@ type options struct {
 	replay        string
 	out           string
 	regions       bool
-	drained       bool
+	large         bool
 	audit         int
 	restart       int
 	shrinkTime    time.Duration
@@ -49,7 +49,7 @@ func main() {
 	flag.StringVar(&o.replay, "replay", "", "run the requests in this file instead of random ones")
 	flag.StringVar(&o.out, "out", ".", "folder for replay files")
 	flag.BoolVar(&o.regions, "regions", true, "use braid's own flags for regions and for a single group; false when -braid is not braid")
-	flag.BoolVar(&o.drained, "drained", false, "give the store of many regions six members, and send requests to one that holds no replica")
+	flag.BoolVar(&o.large, "large", true, "also test the large cluster; false leaves the single nodes, which start faster")
 	flag.IntVar(&o.audit, "audit", 250, "compare the whole state every so many requests")
 	flag.IntVar(&o.restart, "restart", 4000, "kill -9 and restart braid every so many requests")
 	flag.DurationVar(&o.shrinkTime, "shrink", time.Minute, "time for shrinking a difference")
@@ -81,10 +81,9 @@ func (o *options) setup() (Setup, error) {
 			return Setup{}, err
 		}
 	}
-	setup := Setup{Etcd: o.etcd, Braid: o.braid, AuditEvery: o.audit, RestartEvery: o.restart,
-		Drained: o.drained, Without: strings.Split(o.without, ",")}
+	setup := Setup{Etcd: o.etcd, Braid: o.braid, AuditEvery: o.audit, RestartEvery: o.restart, Without: strings.Split(o.without, ",")}
 	if o.regions {
-		setup.Splits, setup.OwnFlags = splitKeys, true
+		setup.Splits, setup.OwnFlags, setup.Large = splitKeys, true, o.large
 	}
 	return setup, nil
 }

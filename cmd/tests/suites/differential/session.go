@@ -23,8 +23,8 @@ type Setup struct {
 	// its borders by flag, and a further one runs as a single group. False when another program
 	// stands in for braid.
 	OwnFlags bool
-	// Drained sends the requests for the store of many regions through a member without replicas.
-	Drained bool
+	// Large adds the large cluster, whose members get the requests in turn.
+	Large bool
 	// Tamper is planted between the store of many regions and the comparison.
 	Tamper func(t *Target, r Request, call func(Request) Answer) Answer
 	// AuditEvery is the number of requests between comparisons of the whole state, 0: never.
@@ -42,7 +42,7 @@ type Session struct {
 	setup  Setup
 	dir    string
 	etcd   *Target   // the reference
-	tested []*Target // braid with one region, with many, and as a single group
+	tested []*Target // braid with one region, with many, as a single group, and as the large cluster
 	splits splits
 	world  world
 	// compactedZero: a Compact(0) succeeded (see acceptedDifferences).
@@ -100,29 +100,30 @@ func NewSession(ctx context.Context, setup Setup) (*Session, error) {
 	s.physicalHashes = map[int64]*pb.HashKVResponse{}
 	s.world = world{current: 1, compact: -1, lookup: s.lookup(ctx)}
 
-	starts := []struct {
+	type store struct {
 		name, bin string
+		launch    func(ctx context.Context, name, bin, dir string, args ...string) (*Target, error)
 		args      []string
 		tamper    func(t *Target, r Request, call func(Request) Answer) Answer
-	}{
-		{"etcd", setup.Etcd, []string{"--unsafe-no-fsync"}, nil},
-		{"one", setup.Braid, nil, nil},
-		{"many", setup.Braid, splitArgs(setup), setup.Tamper},
-		{"single", setup.Braid, []string{"--single-group"}, nil},
 	}
-	if !setup.OwnFlags {
-		starts = starts[:3]
+	starts := []store{
+		{"etcd", setup.Etcd, startTarget, []string{"--unsafe-no-fsync"}, nil},
+		{"one", setup.Braid, startTarget, nil, nil},
+		{"many", setup.Braid, startTarget, splitArgs(setup), setup.Tamper},
+	}
+	if setup.OwnFlags {
+		starts = append(starts, store{"single", setup.Braid, startTarget, []string{"--single-group"}, nil})
+	}
+	if setup.Large {
+		starts = append(starts, store{"large", setup.Braid, startLarge, nil, nil})
 	}
 	all := make([]*Target, len(starts))
 	errs := make([]error, len(starts))
 	var wg sync.WaitGroup
 	for i, start := range starts {
 		wg.Go(func() {
-			launch := startTarget
-			if setup.Drained && start.name == "many" {
-				launch = startDrained
-			}
-			if all[i], errs[i] = launch(ctx, start.name, start.bin, filepath.Join(dir, start.name), start.args...); errs[i] == nil {
+			all[i], errs[i] = start.launch(ctx, start.name, start.bin, filepath.Join(dir, start.name), start.args...)
+			if errs[i] == nil {
 				all[i].tamper = start.tamper
 			}
 		})
@@ -152,6 +153,12 @@ func splitArgs(setup Setup) []string {
 // all returns the stores, the reference first.
 func (s *Session) all() []*Target { return append([]*Target{s.etcd}, s.tested...) }
 
+func (s *Session) rotate(turn int) {
+	for _, t := range s.tested {
+		t.rotate(turn)
+	}
+}
+
 // Close ends the stores and removes their data.
 func (s *Session) Close() error {
 	var errs []error
@@ -179,6 +186,9 @@ func (s *Session) lookup(ctx context.Context) func(key []byte) *pb.RangeResponse
 func (s *Session) Step(ctx context.Context, symbolic Request) (*Difference, error) {
 	s.steps++
 	s.stats.Requests++
+	if s.steps%requestsPerTurn == 0 {
+		s.rotate(s.steps / requestsPerTurn)
+	}
 	r := s.world.resolve(symbolic)
 	d, withheld := s.withhold(ctx, r)
 	if err := ctx.Err(); err != nil {
@@ -255,7 +265,7 @@ func (s *Session) judge(r Request, want Answer, t *Target, got Answer) *Differen
 			return nil
 		}
 	}
-	return &Difference{Request: r, Store: t.Name, Want: want, Got: got}
+	return &Difference{Request: r, Store: t.String(), Want: want, Got: got}
 }
 
 // learn keeps the world up to date from the reference's answer.
@@ -317,6 +327,11 @@ func (s *Session) Audit(ctx context.Context) (*Difference, error) {
 		}
 		if d != nil {
 			return d, nil
+		}
+	}
+	for _, t := range s.tested {
+		if err := t.checkLayout(ctx); err != nil {
+			return nil, err
 		}
 	}
 	return nil, nil

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"braid/cmd/tests/largecluster"
 	"braid/cmd/tests/proc"
 )
 
@@ -41,12 +42,15 @@ func (a Answer) String() string {
 	return s
 }
 
-// Target is one store under test: a process and a connection to it.
+// Target is one store under test: its processes and a connection to each.
 type Target struct {
 	Name    string
 	cluster *proc.Cluster
-	node    *proc.Node
-	conn    *grpc.ClientConn
+	conns   map[*proc.Node]*grpc.ClientConn
+	node    *proc.Node           // gets the requests
+	layout  *largecluster.Layout // nil if the store is one node
+	// mayLag is set until node has served a linearizable request in its turn.
+	mayLag bool
 	// tamper, when set, stands between the store and the comparison: the planted bugs.
 	tamper func(t *Target, r Request, call func(Request) Answer) Answer
 }
@@ -68,44 +72,75 @@ func startMembers(ctx context.Context, name, bin, dir string, size int, args ...
 	if err != nil {
 		return nil, err
 	}
-	t := &Target{Name: name, cluster: cluster, node: cluster.Nodes[0]}
-	startCtx, cancel := context.WithTimeout(ctx, startTimeout)
+	t := &Target{Name: name, cluster: cluster, node: cluster.Nodes[0], conns: map[*proc.Node]*grpc.ClientConn{}}
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if err := cluster.Start(startCtx); err != nil {
-		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), cluster.Kill())
+	err = cluster.Start(ctx)
+	if err == nil {
+		err = t.connect(ctx)
 	}
-	t.conn, err = grpc.NewClient(t.node.Endpoint(),
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)))
 	if err != nil {
-		return nil, errors.Join(err, cluster.Kill())
-	}
-	// etcd sets its storage version in the background, up to seconds after it is ready.
-	if err := proc.Poll(startCtx, 20*time.Millisecond, func() (bool, error) {
-		s, err := pb.NewMaintenanceClient(t.conn).Status(startCtx, &pb.StatusRequest{}, grpc.WaitForReady(true))
-		return s.GetStorageVersion() == storageVersion, err
-	}); err != nil {
-		return nil, errors.Join(fmt.Errorf("%s: waiting for storage version %s: %w", name, storageVersion, err), t.close())
+		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), t.close())
 	}
 	return t, nil
 }
 
-func (t *Target) close() error {
-	return errors.Join(t.conn.Close(), t.cluster.Kill())
+func (t *Target) connect(ctx context.Context) error {
+	for _, n := range t.cluster.Nodes {
+		conn, err := grpc.NewClient(n.Endpoint(),
+			grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)))
+		if err != nil {
+			return err
+		}
+		t.conns[n] = conn
+		// etcd sets its storage version in the background, up to seconds after it is ready.
+		if err := proc.Poll(ctx, 20*time.Millisecond, func() (bool, error) {
+			s, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}, grpc.WaitForReady(true))
+			return s.GetStorageVersion() == storageVersion, err
+		}); err != nil {
+			return fmt.Errorf("waiting for storage version %s: %w", storageVersion, err)
+		}
+	}
+	return nil
 }
 
-// restart kills the store the hard way and starts it again on its data: answers must not change.
+func (t *Target) conn() *grpc.ClientConn { return t.conns[t.node] }
+
+func (t *Target) close() (err error) {
+	for _, conn := range t.conns {
+		err = errors.Join(err, conn.Close())
+	}
+	return errors.Join(err, t.cluster.Kill())
+}
+
+// restart kills all members the hard way and starts them again on their data: answers must not change.
 func (t *Target) restart(ctx context.Context) error {
-	if err := t.node.Kill(); err != nil {
+	if err := t.cluster.Kill(); err != nil {
 		return err
 	}
 	startCtx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if err := t.node.Start(startCtx); err != nil {
+	if err := t.cluster.Start(startCtx); err != nil {
 		return fmt.Errorf("%s after kill -9: %w", t.Name, err)
 	}
-	t.conn.ResetConnectBackoff()
+	for _, conn := range t.conns {
+		conn.ResetConnectBackoff()
+	}
 	return nil
+}
+
+// String names the store, and in the large cluster the member that gets the requests.
+func (t *Target) String() string {
+	switch {
+	case t.layout == nil:
+		return t.Name
+	case t.node == t.layout.Drained:
+		return t.Name + " (member without replicas)"
+	case t.node == t.layout.RegionsOnly:
+		return t.Name + " (member without a replica of PD)"
+	}
+	return t.Name + " (voter of PD)"
 }
 
 // Do sends the request and returns what came back.
@@ -120,7 +155,14 @@ func (t *Target) Do(ctx context.Context, r Request) Answer {
 func (t *Target) call(ctx context.Context, r Request) Answer {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	kv, maintenance, leases := pb.NewKVClient(t.conn), pb.NewMaintenanceClient(t.conn), pb.NewLeaseClient(t.conn)
+	conn := t.conn()
+	if t.mayLag && !linearizable(r.Msg) {
+		if err := catchUp(ctx, conn); err != nil {
+			return Answer{Code: status.Code(err), Text: "failed to catch up: " + err.Error()}
+		}
+		t.mayLag = false
+	}
+	kv, maintenance, leases := pb.NewKVClient(conn), pb.NewMaintenanceClient(conn), pb.NewLeaseClient(conn)
 	var msg proto.Message
 	var err error
 	shape := ""
@@ -144,7 +186,7 @@ func (t *Target) call(ctx context.Context, r Request) Answer {
 	case *pb.StatusRequest:
 		msg, err = maintenance.Status(ctx, m, grpc.WaitForReady(true))
 	case *pb.MemberListRequest:
-		msg, err = pb.NewClusterClient(t.conn).MemberList(ctx, m, grpc.WaitForReady(true))
+		msg, err = pb.NewClusterClient(conn).MemberList(ctx, m, grpc.WaitForReady(true))
 	case *pb.LeaseGrantRequest:
 		msg, err = leases.LeaseGrant(ctx, m, grpc.WaitForReady(true))
 	case *pb.LeaseRevokeRequest:
@@ -162,8 +204,9 @@ func (t *Target) call(ctx context.Context, r Request) Answer {
 		s := status.Convert(err)
 		return Answer{Code: s.Code(), Text: s.Message()}
 	}
-	if len(t.cluster.Nodes) > 1 {
-		hideOtherMembers(msg)
+	t.mayLag = false
+	if t.layout != nil {
+		t.hideOtherMembers(msg)
 	}
 	return Answer{Msg: msg, Shape: shape}
 }

@@ -26,7 +26,7 @@ type watching struct {
 }
 
 func watchOn(ctx context.Context, t *Target) (*watching, error) {
-	stream, err := pb.NewWatchClient(t.conn).Watch(ctx, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	stream, err := pb.NewWatchClient(t.conn()).Watch(ctx, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 	if err != nil {
 		return nil, err
 	}
@@ -122,10 +122,10 @@ func (w *watching) settle(ctx context.Context, controls int, confirms bool) ([]s
 }
 
 // TestWatchesAgainstEtcd sends the same writes, compactions, watches, cancellations and progress
-// requests to etcd and to Braid with one region and with many, and compares what every watcher got.
+// requests to etcd and to each store of Braid, and compares what every watcher got at every member.
 func TestWatchesAgainstEtcd(t *testing.T) {
 	tc.SkipIfShort(t)
-	o := options{regions: true}
+	o := options{regions: true, large: true}
 	setup, err := o.setup()
 	if err != nil {
 		t.Fatal(err)
@@ -159,17 +159,18 @@ func compareWatches(t *testing.T, setup Setup, seed uint64, steps int) {
 	rnd := rand.New(rand.NewPCG(seed, 77))
 	var streams []*watching
 	for _, target := range s.all() {
-		w, err := watchOn(ctx, target)
-		if err != nil {
-			t.Fatal(err)
+		for _, n := range target.cluster.Nodes {
+			member := *target
+			member.node = n
+			streams = append(streams, tc.Value(watchOn(ctx, &member))(t))
 		}
-		streams = append(streams, w)
 	}
 	current, floor := int64(1), int64(-1)
 	events, spread := 0, 0
 	alive := 0 // watchers; without any there is no progress to confirm
 	open := map[int64]bool{}
 	for step := range steps {
+		s.rotate(step)
 		var did []string
 		controls := 0
 		watch := func(req *pb.WatchRequest) {
@@ -227,6 +228,11 @@ func compareWatches(t *testing.T, setup Setup, seed uint64, steps int) {
 			}
 			did = append(did, r.Text())
 		}
+		for _, w := range streams {
+			if w.layout != nil {
+				tc.Must(t, catchUp(ctx, w.conn()))
+			}
+		}
 		lines := make([][]string, len(streams))
 		settle := func() {
 			for i, w := range streams {
@@ -239,7 +245,7 @@ func compareWatches(t *testing.T, setup Setup, seed uint64, steps int) {
 			for i := range lines[1:] {
 				if !slices.Equal(lines[0], lines[i+1]) {
 					t.Fatalf("step %d, after\n%s\netcd:\n%s\n%s:\n%s", step, strings.Join(did, "\n"),
-						strings.Join(lines[0], "\n"), streams[i+1].Name, strings.Join(lines[i+1], "\n"))
+						strings.Join(lines[0], "\n"), streams[i+1].Target, strings.Join(lines[i+1], "\n"))
 				}
 			}
 			events += len(lines[0])

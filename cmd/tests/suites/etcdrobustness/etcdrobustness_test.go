@@ -18,6 +18,7 @@ import (
 	"braid/cmd/tests/control"
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/fault"
+	"braid/cmd/tests/largecluster"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
 )
@@ -31,7 +32,7 @@ func TestMain(m *testing.M) {
 // TestPartition is a round of Kubernetes' traffic with the oracle's leader cut off, where namespaces
 // can be made.
 func TestPartition(t *testing.T) {
-	net, err := netns.New(replicas)
+	net, err := netns.New(largecluster.Members)
 	if err != nil {
 		t.Skipf("network namespaces cannot be made here: %v", err)
 	}
@@ -48,7 +49,7 @@ func TestPartition(t *testing.T) {
 		if p.name != "KubernetesHigh" {
 			continue
 		}
-		r := &round{nodes: replicas, bin: bin, net: net, profile: p, seed: 2, fault: fault.PartitionOracle, dir: t.TempDir()}
+		r := &round{nodes: largecluster.Members, bin: bin, net: net, profile: p, seed: 2, fault: fault.PartitionOracle, dir: t.TempDir()}
 		if err := r.run(context.Background()); err != nil {
 			t.Error(err)
 		}

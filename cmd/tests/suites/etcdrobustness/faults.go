@@ -33,6 +33,9 @@ func (r *round) inject(ctx context.Context, now control.Leaders) error {
 		r.formerDirs = append(r.formerDirs, former)
 		return os.Rename(node.DataDir(), former)
 	}}
+	if r.layout != nil {
+		runner.Drained = r.layout.Drained
+	}
 	return runner.Inject(ctx, r.fault, now)
 }
 

@@ -25,13 +25,14 @@ import (
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/fault"
+	"braid/cmd/tests/largecluster"
 	"braid/cmd/tests/netns"
 )
 
 func main() {
 	var o options
 	flag.IntVar(&o.rounds, "rounds", 30, "number of rounds of each profile")
-	flag.IntVar(&o.nodes, "nodes", replicas, "number of nodes; regions have three replicas, so moves need more")
+	flag.IntVar(&o.nodes, "nodes", largecluster.Members, "number of nodes; the default is the large cluster. Regions have three replicas, so moves need more")
 	flag.StringVar(&o.profile, "profile", "", "run only profiles whose name contains this")
 	flag.StringVar(&o.fault, "fault", "", "do only faults whose name contains this")
 	flag.StringVar(&o.binary, "binary", "", "braid binary (default: built from this repository)")

@@ -19,12 +19,13 @@ import (
 
 	"braid/cmd/tests/control"
 	"braid/cmd/tests/fault"
+	"braid/cmd/tests/largecluster"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
 )
 
 const (
-	replicas        = 3
+	replicas        = largecluster.Replicas
 	readyTimeout    = 2 * time.Minute
 	collectTimeout  = time.Minute
 	validateTimeout = 5 * time.Minute
@@ -50,6 +51,7 @@ type round struct {
 	rng     *rand.Rand
 	mesh    *netns.Mesh // nil unless the fault needs it, because it is slower than the kernel
 	cluster *proc.Cluster
+	layout  *largecluster.Layout // nil for another number of nodes
 	mover   control.Mover
 	log     *zap.Logger
 	// formerDirs are the data directories of removed members.
@@ -78,13 +80,11 @@ func (r *round) run(ctx context.Context) (err error) {
 	if r.log, err = cfg.Build(); err != nil {
 		return err
 	}
-	args := []string{
-		"--region-split-keys=" + strings.Join(r.profile.splits, ","), control.Begin(r.seed), "--experimental-committed-order",
-		fmt.Sprint("--region-replicas=", replicas),
+	args := append(largecluster.Flags(r.profile.splits), control.Begin(r.seed), "--experimental-committed-order",
 		// As the suite starts its clusters. While a region has no leader its writes fail, reads do not,
 		// and the search for a linearization suffers from every write that had no answer.
 		"--watch-progress-notify-interval=100ms", "--heartbeat-interval=50", "--election-timeout=500",
-	}
+	)
 	switch {
 	case r.net == nil:
 		r.cluster, err = proc.NewCluster(r.bin, r.dir, r.nodes, args...)
@@ -108,6 +108,11 @@ func (r *round) run(ctx context.Context) (err error) {
 	if err := r.cluster.Start(startCtx); err != nil {
 		return err
 	}
+	if r.nodes == largecluster.Members {
+		if r.layout, err = largecluster.Arrange(startCtx, r.cluster); err != nil {
+			return err
+		}
+	}
 	if r.manual {
 		if err := (control.Braid{Cluster: r.cluster}).PauseScheduler(startCtx); err != nil {
 			return err
@@ -120,11 +125,25 @@ func (r *round) run(ctx context.Context) (err error) {
 	if err := r.sameHash(ctx); err != nil {
 		return err
 	}
+	// A replaced member loses its role, or its vote in PD goes to another.
+	if r.layout != nil && r.fault.Need() != fault.NeedsRetire {
+		if err := r.layout.Check(ctx); err != nil {
+			return err
+		}
+	}
 	requests, err := r.record(ctx)
 	if err != nil {
 		return err
 	}
 	return r.validate(reports, requests)
+}
+
+// endpoints lists all members. The suite has only six clients of single members, so those that hold least come first.
+func (r *round) endpoints() []string {
+	if r.layout == nil {
+		return r.cluster.Endpoints()
+	}
+	return (&proc.Cluster{Nodes: r.layout.Nodes}).Endpoints()
 }
 
 // sameHash compares the state of all nodes, as the suite does at the end of each test.

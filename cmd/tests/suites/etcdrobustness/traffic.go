@@ -98,7 +98,7 @@ func (r *round) drive(ctx context.Context) ([]report.ClientReport, error) {
 
 // traffic starts the clients, does the fault and stops the clients.
 func (r *round) traffic(ctx context.Context, before control.Leaders, base time.Time, clients *client.ClientSet) (int64, error) {
-	load, tf, endpoints := r.profile.load, r.profile.traffic, r.cluster.Endpoints()
+	load, tf, endpoints := r.profile.load, r.profile.traffic, r.endpoints()
 	limiter := rate.NewLimiter(rate.Limit(load.KeyValue.MaximalQPS), load.KeyValue.BurstableQPS)
 	if err := traffic.CheckEmptyDatabaseAtStart(ctx, r.log, endpoints, clients); err != nil {
 		return 0, err

@@ -46,8 +46,9 @@ func suites(ctx context.Context, o options, out string, env []string, args ...st
 	return nil
 }
 
-func storage(ctx context.Context, o options) error {
-	return suites(ctx, o, o.dir, nil, "storage", o.braid)
+// ownTests runs tests of Kubernetes that start their stores themselves.
+func ownTests(ctx context.Context, o options) error {
+	return suites(ctx, o, o.dir, nil, o.check, o.braid)
 }
 
 // load runs one load through one kube-apiserver, or two.

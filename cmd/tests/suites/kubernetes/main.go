@@ -2,10 +2,10 @@
 //
 //	kubernetes [flags] CHECK...
 //
-//	storage       Kubernetes' own storage tests, a new store for each test
+//	storage       Kubernetes' own storage tests, each on a new large cluster
 //	linearizability
 //	              Kubernetes' own test of concurrent requests and watches against its model, on
-//	              three nodes with each object in a region of its own
+//	              the large cluster with each object in a region of its own
 //	load          N objects created, listed, paged, watched, updated and deleted through a
 //	              kube-apiserver; every count is judged
 //	load2         the same with two of them, of which one is killed and started again
@@ -57,8 +57,8 @@ type check struct {
 }
 
 var checks = []check{
-	{"storage", storage, nil},
-	{"linearizability", linearizability, nil},
+	{"storage", ownTests, nil},
+	{"linearizability", ownTests, nil},
 	{"load", load, []string{"kload", "kube-apiserver"}},
 	{"load2", load, []string{"kload", "kube-apiserver"}},
 	{"consistency", consistency, []string{"kload", "kube-apiserver"}},
@@ -66,7 +66,6 @@ var checks = []check{
 }
 
 func main() {
-	exitIfEtcd()
 	var o options
 	flag.StringVar(&o.braid, "braid", "", "braid binary (default: built from this repository)")
 	flag.StringVar(&o.suites, "suites", cmp.Or(os.Getenv("KUBERNETES_SUITES"), "suites/kubernetes/run"), "program that runs Kubernetes' tests and the load")

@@ -102,11 +102,11 @@ func (e *Etcd) Err() <-chan error            { return e.errs }
 func (e *Etcd) Cluster() *Config             { return e.cfg }
 func (e *Etcd) Stop()                        { e.Close() }
 
-// Close kills the server and waits for it.
+// Close stops the server and waits for it. After SIGTERM, a stand-in can still check and remove its cluster.
 func (e *Etcd) Close() {
 	e.once.Do(func() {
-		_ = e.cmd.Process.Kill() // it may have exited
-		_ = e.cmd.Wait()         // reports the signal
+		_ = e.cmd.Process.Signal(syscall.SIGTERM) // it may have exited
+		_ = e.cmd.Wait()                          // a stand-in records its own failures
 		close(e.errs)
 	})
 }
