@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/internal/base/endpoint"
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/diagnose/survey"
@@ -134,18 +135,21 @@ func (f *clientFlags) examineAll(ctx context.Context, endpoints []string) ([]*do
 	return slices.DeleteFunc(surveys, func(s *doctorpb.Survey) bool { return s == nil }), errs
 }
 
-func (f *clientFlags) examine(ctx context.Context, endpoint string) (*doctorpb.Survey, error) {
-	conn, err := f.dialWithin(endpoint, 0)
+// unavailableError is the failure of an endpoint that may respond later, unlike one that refuses the command.
+type unavailableError struct{ error }
+
+func (f *clientFlags) examine(ctx context.Context, address string) (*doctorpb.Survey, error) {
+	conn, err := f.dialWithin(address, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	s, refusal := f.examineStarting(ctx, conn, endpoint)
+	s, refusal := f.examineStarting(ctx, conn, address)
 	if s != nil {
 		return s, nil
 	}
 	if refusal != "" && conn.GetState() != connectivity.Ready {
-		return nil, fmt.Errorf("%s: %s", endpoint, refusal)
+		return nil, unavailableError{fmt.Errorf("%s: %s", address, refusal)}
 	}
 	s, err = doctorpb.NewDoctorClient(conn).Examine(ctx, &doctorpb.ExamineRequest{}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 	text := withLoginHint(err)
@@ -153,7 +157,9 @@ func (f *clientFlags) examine(ctx context.Context, endpoint string) (*doctorpb.S
 	case codes.OK:
 		return s, nil
 	case codes.Unimplemented:
-		text = notBraid
+		return nil, fmt.Errorf("%s: %s", address, notBraid)
+	case codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument:
+		return nil, fmt.Errorf("%s: %s", address, text)
 	case codes.DeadlineExceeded:
 		text = "no response: the node hangs, is unreachable, or is starting"
 	case codes.Unavailable:
@@ -161,7 +167,10 @@ func (f *clientFlags) examine(ctx context.Context, endpoint string) (*doctorpb.S
 			text = "no connection: " + reason
 		}
 	}
-	return nil, fmt.Errorf("%s: %s", endpoint, text)
+	if endpoint.Misconfigured(err) {
+		return nil, fmt.Errorf("%s: %s", address, text)
+	}
+	return nil, unavailableError{fmt.Errorf("%s: %s", address, text)}
 }
 
 func printDiagnosis(w io.Writer, format string, d *doctor.Diagnosis) error {

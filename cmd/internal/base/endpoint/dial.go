@@ -10,14 +10,17 @@ import (
 	"io"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 )
 
 const probeTimeout = 2 * time.Second
@@ -31,6 +34,13 @@ func (e Endpoint) Dial(secure credentials.TransportCredentials, options ...grpc.
 	}
 	options = append(slices.Concat(options, toolOptions), grpc.WithTransportCredentials(schemeCheck{creds, e.Secure()}))
 	return grpc.NewClient(e.Target(), options...)
+}
+
+// Misconfigured reports whether a call failed because of the endpoint's scheme or the TLS settings, which another attempt
+// would not change. gRPC passes on only the text of a connection's error.
+func Misconfigured(err error) bool {
+	symptoms := []string{"tls: ", "x509: ", "the server uses TLS", "the server does not speak gRPC"}
+	return status.Code(err) == codes.Unavailable && slices.ContainsFunc(symptoms, func(s string) bool { return strings.Contains(err.Error(), s) })
 }
 
 type schemeCheck struct {

@@ -20,7 +20,8 @@ func zone(m *doctorpb.Member) string {
 	return m.Zone
 }
 
-func descriptor(g *doctorpb.Group) pdpb.Descriptor {
+// Descriptor returns a group's id and peers.
+func Descriptor(g *doctorpb.Group) pdpb.Descriptor {
 	d := pdpb.Descriptor{ID: raftid.GroupID(g.Id)}
 	for _, p := range g.Peers {
 		d.Peers = append(d.Peers, pdpb.Peer{Store: raftid.StoreID(p.Store), Role: pdpb.Role(p.Role)})
@@ -34,11 +35,11 @@ func (c *Cluster) layout() zones.Layout {
 		l.Members = append(l.Members, zones.Member{ID: raftid.StoreID(m.Id), Zone: zone(m), Eligible: zones.Eligible(m.State), Up: c.up[m.Id]})
 	}
 	if c.Pd != nil {
-		pd := descriptor(c.Pd)
+		pd := Descriptor(c.Pd)
 		l.PD = &pd
 	}
 	for _, g := range c.Regions {
-		l.Regions = append(l.Regions, descriptor(g))
+		l.Regions = append(l.Regions, Descriptor(g))
 	}
 	return l
 }

@@ -89,9 +89,12 @@ func (c *Cluster) HasQuorum(g *doctorpb.Group) bool {
 			canLead = canLead || c.up[p.Store] && !c.rebuilding[replicaKey{g.Id, p.Store}]
 		}
 	}
-	d := descriptor(g)
+	d := Descriptor(g)
 	return (!anyDown || canLead) && d.QuorumOf(func(store raftid.StoreID) bool { return c.up[uint64(store)] })
 }
+
+// Heard reports whether a member has reported, or is heard by one that has, and its disk is not stalled.
+func (c *Cluster) Heard(store uint64) bool { return c.up[store] }
 
 // DownSince returns when the last reporting node lost a member. It is zero if the member is up, or if no node knows.
 func (c *Cluster) DownSince(store uint64) time.Time {

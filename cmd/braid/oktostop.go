@@ -1,0 +1,80 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/task"
+	"braid/cmd/internal/server/diagnose/stopcheck"
+)
+
+const (
+	exitNotNow exitStatus = 3
+	exitNever  exitStatus = 4
+)
+
+func okToStopCommand(f *clientFlags) *cobra.Command {
+	var wait bool
+	cmd := &cobra.Command{Use: "ok-to-stop STORE...", Short: "check that stopping some stores (names or ids) together costs no group its quorum",
+		Long: `Ask every member for the state of its replicas, which takes two seconds, and name each group that
+would have no quorum without the given stores. A voter counts only if it responds and has caught up.
+Both ends of a running move are considered. The command changes and reserves nothing.
+
+Exit status: 0 yes, 1 no member could be asked, 2 usage error, 3 not now, 4 waiting cannot help.`,
+		RunE: func(cmd *cobra.Command, names []string) error {
+			if len(names) == 0 {
+				return &config.UsageError{Msg: "usage: " + cmd.UseLine()}
+			}
+			v, err := checkStop(cmd, f, names, wait)
+			if err == nil && f.output == "json" {
+				err = printJSON(cmd.OutOrStdout(), v)
+			} else if err == nil {
+				_, err = io.WriteString(cmd.OutOrStdout(), v.Text())
+			}
+			switch {
+			case err != nil || v.OK:
+				return err
+			case v.Hopeless:
+				return exitNever
+			}
+			return exitNotNow
+		}}
+	cmd.Flags().BoolVar(&wait, "wait", false, "repeat until the answer is yes, or until waiting cannot help")
+	return cmd
+}
+
+// checkStop waits for unreachable endpoints too, because a rolling restart has just stopped one of them.
+func checkStop(cmd *cobra.Command, f *clientFlags, names []string, wait bool) (v stopcheck.Verdict, err error) {
+	if err := f.environment(cmd.Flags()); err != nil {
+		return v, err
+	}
+	if err := f.identify(cmd); err != nil {
+		return v, err
+	}
+	for {
+		s, err := f.examineCluster(cmd.Context(), io.Discard)
+		if _, passing := errors.AsType[unavailableError](err); err != nil && !(wait && passing) {
+			return v, err
+		}
+		if err == nil {
+			ids, err := stopcheck.Resolve(s, names)
+			if err != nil {
+				return v, err
+			}
+			if v = stopcheck.Check(s, ids, stopcheck.Mutants{}); v.OK || v.Hopeless || !wait {
+				return v, nil
+			}
+			fmt.Fprintf(cmd.ErrOrStderr(), "waiting: %s\n", v.Summary())
+		} else {
+			fmt.Fprintf(cmd.ErrOrStderr(), "waiting: %s\n", config.OneLine(err))
+		}
+		if err := task.Sleep(cmd.Context(), time.Second); err != nil {
+			return v, err
+		}
+	}
+}
