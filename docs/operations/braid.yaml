@@ -157,6 +157,17 @@ peer-cert-allowed-cn: braid-member
 #distributed-tracing-instance-id:
 #distributed-tracing-sampling-rate: 0
 
+# On an empty data directory, adds this member to the running cluster at these client URLs; see grow.md.
+# The CA and the certificate default to this member's own. With authentication, the user needs the root role.
+#join:
+#join-cacert:
+#join-cert:
+#join-key:
+#join-insecure-skip-tls-verify: false
+#join-user:
+#join-password-file:
+#join-after-removal: false
+
 # Makes a new cluster a standby of these client URLs; see migration.md.
 # Every start needs these settings until the promotion.
 #standby-of:

@@ -125,3 +125,24 @@ func TestStrictChecks(t *testing.T) {
 		}
 	}
 }
+
+func TestJoinIgnoresOtherJoiners(t *testing.T) {
+	for members, want := range map[string]pdpb.Refusal{ // h: a healthy voter, d: one that is down, j: a dead joiner
+		"hjj": 0, "hhhjjj": 0, "hhd": pdpb.RefusedUnhealthy, "hhdj": pdpb.RefusedUnhealthy,
+	} {
+		c := &pdpb.Cluster{}
+		for i, state := range members {
+			m := pdpb.Member{Store: pdpb.Store{ID: raftid.StoreID(i + 1)}, Started: true}
+			if state == 'j' {
+				m.State = pdpb.MemberPromoting
+			}
+			c.Members = append(c.Members, m)
+		}
+		err := CheckJoin(c, &pdpb.Command{Kind: pdpb.AddMember}, 1, func(id raftid.StoreID) (time.Duration, bool) {
+			return HealthInterval, members[id-1] == 'h'
+		})
+		if got, _ := errors.AsType[pdpb.Refusal](err); got != want || len(c.Members) != len(members) {
+			t.Errorf("members %s: got %q and %d members, want %q", members, got, len(c.Members), want)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"braid/pd/pdpb"
@@ -63,6 +64,14 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 		}
 	}
 	return nil
+}
+
+// CheckJoin is CheckStrict for a running node that adds itself. Members that are still joining do not count, so several
+// can join at once and one that has died blocks no other. No group depends on a member before it has caught up.
+func CheckJoin(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connected Connected) error {
+	settled := clone(c)
+	settled.Members = slices.DeleteFunc(settled.Members, func(m pdpb.Member) bool { return m.State == pdpb.MemberPromoting })
+	return CheckStrict(settled, cmd, self, connected)
 }
 
 func unhealthyError(members []raftid.StoreID) error {

@@ -74,7 +74,9 @@ func sortedURLs(us types.URLs) []string {
 
 // checkCluster finds what is wrong with the initial cluster, in etcd's words where etcd has some.
 func (c *Config) checkCluster() (errs []error) {
-	switch d := &c.Discovery; {
+	switch d, err := &c.Discovery, c.Join.check(); {
+	case err != nil || c.Join.Enabled():
+		return []error{err}
 	case d.V2URL != "":
 		return []error{errors.New("v2 discovery (--discovery) is not supported: use --initial-cluster, --discovery-endpoints or --discovery-srv")}
 	case len(d.Endpoints) > 0 && !c.NewCluster():

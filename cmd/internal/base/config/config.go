@@ -76,6 +76,7 @@ type Config struct {
 	AdvertiseClientURLs      []url.URL
 	InitialCluster           types.URLsMap // nil: this member alone, unless Discovery is enabled
 	Discovery                Discovery
+	Join                     Join // takes the place of the other ways to find the cluster
 	InitialClusterToken      string
 	InitialClusterState      string
 	FeatureGates             map[string]bool // those that were set; see PeerLocalAddr
@@ -203,7 +204,8 @@ func (c *Config) Fill() {
 		f.Set(dv.Field(i))
 	}
 	c.adoptDefaultHost()
-	c.Standby.addSchemes()
+	addSchemes(c.Standby.Source, c.Standby.TLS)
+	addSchemes(c.Join.Endpoints, c.JoinTLS())
 	if c.DataDir == "" {
 		c.DataDir = c.Name + ".braid"
 	}
@@ -271,7 +273,7 @@ func (c *Config) ElectionTicks() int { return int(c.ElectionMs / c.HeartbeatMs) 
 func (c *Config) MaxLearners() int { return int(max(c.LearnerLimit, 0)) }
 
 // NewCluster says whether the node may create a store in an empty data directory.
-func (c *Config) NewCluster() bool { return c.InitialClusterState == ClusterNew }
+func (c *Config) NewCluster() bool { return c.InitialClusterState == ClusterNew && !c.Join.Enabled() }
 
 // String prints every flag that has a meaning, in the order of the table, in one line.
 func (c *Config) String() string {

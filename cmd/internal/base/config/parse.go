@@ -383,7 +383,7 @@ func Usage() string {
 	heading := map[string]string{
 		"name": "Member:", "initial-advertise-peer-urls": "Clustering:", "region-split-keys": "Regions:",
 		"cert-file": "Security:", "logger": "Logging:", "enable-pprof": "Serving:",
-		"discovery-srv": "Discovery (first start only):", "enable-distributed-tracing": "Tracing:",
+		"join": "Joining a running cluster (first start only):", "discovery-srv": "Discovery (first start only):", "enable-distributed-tracing": "Tracing:",
 		"warning-apply-duration": "Accepted for compatibility with etcd, without effect:", "config-file": "Other:",
 	}
 	for i := range Table {

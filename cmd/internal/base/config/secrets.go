@@ -26,7 +26,7 @@ var (
 	// memberName and memberUser match the parts of --initial-cluster, where a name may have an at sign too.
 	memberName  = regexp.MustCompile(`(^|,)[^,=/]*=`)
 	memberUser  = regexp.MustCompile(`(^|,)([^,=/]*=\s*\w+://)[^,]*@`)
-	addressFlag = regexp.MustCompile(`-urls$|endpoints?$|-address$|^(initial-cluster|standby-of|listen-metrics)$`)
+	addressFlag = regexp.MustCompile(`-urls$|endpoints?$|-address$|^(initial-cluster|standby-of|join|listen-metrics)$`)
 	// yamlAlias matches the parser's error for an unquoted value that begins with an asterisk.
 	yamlAlias = regexp.MustCompile(`unknown anchor '[^']*'`)
 )
@@ -74,7 +74,7 @@ func (f *Flag) withoutSecrets(v string) (string, error) {
 	case f.secret:
 	case privateKey.MatchString(v):
 		return "", errors.New("give the name of the key's file, not the key")
-	case !mayHaveUser(f.Name, v) || f.Name == "standby-of":
+	case !mayHaveUser(f.Name, v) || f.Name == "standby-of" || f.Name == "join":
 	case f.Name == "initial-cluster":
 		return memberUser.ReplaceAllString(v, "$1$2"), nil
 	default:

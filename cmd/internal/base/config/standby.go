@@ -2,14 +2,10 @@ package config
 
 import (
 	"errors"
-	"fmt"
 	"net/url"
 	"strings"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
-
-	"braid/cmd/internal/base/endpoint"
-	"braid/cmd/internal/base/notation"
 )
 
 // Standby names the cluster that a standby follows.
@@ -26,26 +22,9 @@ type Standby struct {
 // Enabled reports whether --standby-of was given.
 func (s *Standby) Enabled() bool { return len(s.Source) > 0 }
 
-// addSchemes completes the source's endpoints once all flags are known.
-func (s *Standby) addSchemes() {
-	for i, u := range s.Source {
-		if u.Scheme == "" {
-			s.Source[i].Scheme = endpoint.DefaultScheme(s.TLS.CertFile != "" || s.TLS.TrustedCAFile != "" || s.TLS.InsecureSkipVerify)
-		}
-	}
-}
-
 // Credentials returns the user and the password, which it may read from a file.
 func (s *Standby) Credentials() (user, password string, err error) {
-	if s.PasswordFile == "" {
-		user, password, _ = strings.Cut(s.User, ":")
-		return user, password, nil
-	}
-	text, err := notation.ReadText(s.PasswordFile)
-	if err != nil {
-		return "", "", fmt.Errorf("--standby-password-file: %w", err)
-	}
-	return s.User, strings.TrimRight(text, "\r\n"), nil
+	return readCredentials(s.User, s.PasswordFile, "--standby-password-file")
 }
 
 // PasswordHint says what looks wrong with a password from a file, for when a login fails. Spaces are not removed,

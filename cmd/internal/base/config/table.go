@@ -262,6 +262,24 @@ var Table = []Flag{
 	{Name: "bcrypt-cost", Kind: Uint, Default: "10", Usage: "bcrypt cost for hashing new passwords, from 4 to 31.",
 		value: numberOrDefault(func(c *Config) *uint { return &c.BcryptCost }, 8)},
 
+	// Joining: our own flags.
+	{Name: "join", Kind: List, Usage: "Client URLs of a running cluster. On an empty data directory, the node adds itself as a member, and ignores --initial-cluster.",
+		value: endpoints(func(c *Config) *[]url.URL { return &c.Join.Endpoints })},
+	{Name: "join-cacert", Usage: "CA bundle that verifies the certificates of --join (default: --trusted-ca-file).",
+		value: text(func(c *Config) *string { return &c.Join.TLS.TrustedCAFile })},
+	{Name: "join-cert", Usage: "TLS client certificate for --join (default: --client-cert-file or --cert-file).",
+		value: text(func(c *Config) *string { return &c.Join.TLS.CertFile })},
+	{Name: "join-key", Usage: "Key of --join-cert.",
+		value: text(func(c *Config) *string { return &c.Join.TLS.KeyFile })},
+	{Name: "join-insecure-skip-tls-verify", Kind: Bool, Default: "false", Usage: "Do not verify the certificates of --join.",
+		value: boolean(func(c *Config) *bool { return &c.Join.TLS.InsecureSkipVerify })},
+	{Name: "join-user", secret: true, Usage: "NAME[:PASSWORD] of a user with the root role, for --join.",
+		value: text(func(c *Config) *string { return &c.Join.User })},
+	{Name: "join-password-file", Usage: "File with the password of --join-user.",
+		value: text(func(c *Config) *string { return &c.Join.PasswordFile })},
+	{Name: "join-after-removal", Kind: Bool, Default: "false", Usage: "Join although the cluster has removed a member with this --name.",
+		value: boolean(func(c *Config) *bool { return &c.Join.AfterRemoval })},
+
 	// Discovery.
 	{Name: "discovery-srv", Usage: "DNS domain whose SRV records list the initial cluster.",
 		value: text(func(c *Config) *string { return &c.Discovery.Domain })},

@@ -9,7 +9,7 @@ import (
 
 // discover fills in the initial cluster. A member that has joined restarts without DNS or the discovery service.
 func (n *Node) discover(ctx context.Context) error {
-	if !n.cfg.Discovery.Enabled() || n.restored != nil && n.restored.Cluster != nil {
+	if !n.cfg.Discovery.Enabled() || n.cfg.Join.Enabled() || n.restored != nil && n.restored.Cluster != nil {
 		return nil
 	}
 	if id, err := datadir.ReadIdentity(n.cfg.DataDir); err != nil || id != nil && !id.Joining {

@@ -109,7 +109,7 @@ func (n *Node) checkLogKept() error {
 		return nil // it had no replica yet
 	}
 	return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was, or %s",
-		filepath.Join(n.cfg.DataDir, "wal"), admission.ReplaceAdvice(n.self))
+		filepath.Join(n.cfg.DataDir, "wal"), admission.ReplaceAdvice(n.self, n.identity.Name))
 }
 
 // join waits until the cluster exists, knows this node and has a level at which it may serve. That takes a quorum.

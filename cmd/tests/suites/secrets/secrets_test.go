@@ -31,6 +31,7 @@ func TestSecrets(t *testing.T) {
 	source, users := r.startSource(traces)
 	r.runStandbys(source, users, traces)
 	r.runDiscovery(source, users, traces)
+	r.runJoiners(source, users)
 	r.runCommands(source, users)
 	r.runBackups(source, users)
 	r.runMistakes()
@@ -74,6 +75,7 @@ func (r *run) startSource(traces *traces) (*proc.Node, users) {
 	tc.Must(r.t, err)
 	defer c.Close()
 	for _, name := range []string{"root", "standby-user", "standby-password-file", "ETCD_STANDBY_USER", "discovery-user", "discovery-password",
+		"join-user", "join-password-file",
 		"user", "password", "ETCDCTL_USER", "ETCDCTL_PASSWORD"} {
 		if u.passwords[name] = u.root; name != "root" {
 			u.passwords[name] = r.marker(name)
@@ -175,6 +177,20 @@ func (r *run) runDiscovery(source *proc.Node, u users, traces *traces) {
 	}
 }
 
+// runJoiners log in, and are then refused because they have the source's name.
+func (r *run) runJoiners(source *proc.Node, u users) {
+	for _, login := range [][]string{
+		{"--join-user", u.pair("join-user")},
+		{"--join-user=join-password-file", "--join-password-file=" + r.file(u.passwords["join-password-file"])},
+	} {
+		n := proc.New(proc.Config{Name: source.Name, Dir: r.t.TempDir(), Client: tc.FreeAddr(r.t), Peer: tc.FreeAddr(r.t), Args: slices.Concat(
+			login, r.keyFlags("join-cert", "join-key"), []string{"--log-level=debug", "--join=" + source.ClientURL(), "--join-insecure-skip-tls-verify"})})
+		if out, _ := r.output(nil, n.Flags()...); !strings.Contains(out, "choose another --name") {
+			r.t.Errorf("the joiner did not log in: %s", out)
+		}
+	}
+}
+
 func clientFlags(source *proc.Node) []string {
 	return []string{"--endpoints=" + source.ClientURL(), "--insecure-skip-tls-verify", "--command-timeout=1m"}
 }
@@ -252,7 +268,7 @@ func (r *run) runMistakes() {
 		r.fails(env, append([]string{"--data-dir=" + r.t.TempDir(), "--log-level=debug", "--listen-client-urls=" + client, "--advertise-client-urls=" + client,
 			"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer}, args...)...)
 	}
-	for _, flag := range []string{"standby-of", "listen-client-http-urls", "advertise-client-urls", "initial-cluster"} {
+	for _, flag := range []string{"standby-of", "join", "listen-client-http-urls", "advertise-client-urls", "initial-cluster"} {
 		for _, form := range []string{"ftp://u:%s@%s", "u:%s@%s/x", "http://u:%s/,%%@%s/x"} {
 			server(nil, "--"+flag+"="+fmt.Sprintf(form, r.marker(flag), closed))
 		}

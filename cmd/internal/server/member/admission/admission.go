@@ -7,12 +7,14 @@
 package admission
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/base/notation"
 	"braid/cmd/internal/server/member/admission/admissionpb"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -36,6 +38,8 @@ var ErrRemoved = errors.New("the member has been permanently removed from the cl
 // LostDataError reports a member that has forgotten votes and acknowledged writes.
 type LostDataError struct {
 	Member raftid.StoreID
+	// Name is the member's, if it is known.
+	Name string
 	// OldCopy distinguishes a directory that has run as the member from a new one.
 	OldCopy bool
 	// Restored is set if a restore made the directory. The peer that knows another may be left from an earlier restore.
@@ -53,12 +57,13 @@ func (e *LostDataError) Error() string {
 		what += ", or a peer is left from an earlier restore"
 		last += ", or restore all into new directories with a new --initial-cluster-token"
 	}
-	return fmt.Sprintf("member %s %s: %s; failing that, if the others have a quorum, %s; if they have none, %s", e.Member, what, first, ReplaceAdvice(e.Member), last)
+	return fmt.Sprintf("member %s %s: %s; failing that, if the others have a quorum, %s; if they have none, %s", e.Member, what, first, ReplaceAdvice(e.Member, e.Name), last)
 }
 
-// ReplaceAdvice tells an operator how to replace a member that has lost data.
-func ReplaceAdvice(member raftid.StoreID) string {
-	return fmt.Sprintf(`replace the member with "etcdctl member remove %s" and "etcdctl member add", then start it on an empty data directory with --initial-cluster-state=existing`, member)
+// ReplaceAdvice tells an operator how to replace a member that has lost data. The name may be empty.
+func ReplaceAdvice(member raftid.StoreID, name string) string {
+	return fmt.Sprintf(`run "braid store replace %s" (or "etcdctl member remove %s" and "etcdctl member add"), and start it on an empty data directory with --join`,
+		notation.ShellWord(cmp.Or(name, member.String())), member)
 }
 
 // CheckSelf returns the recorded reason why this store must not run, or nil.

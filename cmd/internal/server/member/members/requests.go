@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/base/task"
+	"braid/cmd/internal/server/member/join"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -185,7 +186,11 @@ func (s *Service) checkAndPropose(ctx context.Context, cmd *pdpb.Command) error 
 
 func (s *Service) check(ctx context.Context, v placement.View, cmd *pdpb.Command) error {
 	if s.cfg.Strict {
-		if err := membership.CheckStrict(v.Directory.Cluster, cmd, s.cfg.Peers.Self, s.cfg.Connected); err != nil {
+		checkStrict := membership.CheckStrict
+		if cmd.Kind == pdpb.AddMember && join.Requested(ctx) {
+			checkStrict = membership.CheckJoin
+		}
+		if err := checkStrict(v.Directory.Cluster, cmd, s.cfg.Peers.Self, s.cfg.Connected); err != nil {
 			return err
 		}
 	}

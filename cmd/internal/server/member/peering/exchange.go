@@ -161,6 +161,9 @@ func (a *Agent) Respond(ctx context.Context, data []byte) ([]byte, error) {
 		}
 		return proto.Marshal(response)
 	}
+	if request.DialBack != nil {
+		response.DialBack = serveDialBack(ctx, a.cfg.Dial, request.DialBack)
+	}
 	if request.Claim != nil {
 		refusal, err := a.claim(ctx, request.Claim)
 		if err != nil {

@@ -63,7 +63,7 @@ func (s *Startup) completeIdentity(ctx context.Context, id datadir.Identity) (da
 }
 
 func (s *Startup) foundersFromPeers(ctx context.Context, clusterID uint64) []pdpb.Store {
-	for r := range s.describePeers(ctx) {
+	for r := range describe(ctx, s.Dial, s.listedPeers()) {
 		if peer, err := admission.Described(r.description); err == nil && peer.ClusterID == clusterID && len(peer.Founders) > 0 {
 			return peer.Founders
 		}

@@ -37,16 +37,20 @@ const (
 // errClaimPending means that the cluster expects this node but could not order its claim, as without a quorum.
 var errClaimPending = errors.New("failed to claim the member ID")
 
-// join obtains an identity from a running cluster (N4). claim is that of an interrupted attempt, or zero.
-// Nothing is written, locally or in the cluster, until the flags match the cluster's members.
-func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, error) {
+// applicant describes this node. claim is that of an interrupted attempt, or zero.
+func (s *Startup) applicant(claim uint64) *admission.Applicant {
 	if claim == 0 {
 		claim = max(rand.Uint64(), 1)
 	}
-	applicant := &admission.Applicant{
+	return &admission.Applicant{
 		Name: s.Flags.Name, Mode: s.Mode.String(), Terms: s.terms(s.Mode.String()), Listed: s.listed(),
 		LearnersMax: s.Flags.MaxLearners(), Claim: claim,
 	}
+}
+
+// join obtains an identity from the running cluster at some peer URLs (N4). Nothing is written, locally or in the
+// cluster, until the flags match the cluster's members.
+func (s *Startup) join(ctx context.Context, applicant *admission.Applicant, urls []string) (datadir.Identity, error) {
 	var unresolved error // the last failed lookup of an attempt
 	applicant.SameURLs = func(a, b []string) bool {
 		same, err := config.SameURLs(a, b)
@@ -56,7 +60,7 @@ func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, err
 	patience := newJoinPatience(s.Patience)
 	for began := time.Now(); ; {
 		unresolved = nil
-		id, err := s.joinOnce(ctx, applicant)
+		id, err := s.joinOnce(ctx, applicant, urls)
 		pause := joinRetryInterval
 		switch {
 		case err == nil:
@@ -80,11 +84,11 @@ func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, err
 	}
 }
 
-// joinOnce tries each listed peer. If all fail, it reports the attempt that got furthest.
-func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant) (datadir.Identity, error) {
+// joinOnce tries each peer. If all fail, it reports the attempt that got furthest.
+func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant, urls []string) (datadir.Identity, error) {
 	var failure error
 	unreachable := errors.New("--initial-cluster lists no other member")
-	for r := range s.describePeers(ctx) {
+	for r := range describe(ctx, s.Dial, urls) {
 		if r.err != nil {
 			unreachable = fmt.Errorf("%s: %w", r.url, r.err)
 			if errors.Is(r.err, transport.ErrOldRelease) {
@@ -102,6 +106,9 @@ func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant) 
 		if !errors.Is(failure, errClaimPending) {
 			failure = err
 		}
+	}
+	if failure == nil && s.Flags.Join.Enabled() {
+		failure = fmt.Errorf("member %s was added, but this node reaches no member at its peer URL (%w); start it again when it can", applicant.Member, unreachable)
 	}
 	if failure == nil {
 		failure = fmt.Errorf("cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs (%w); --initial-cluster-state is existing, and %s holds no data of this member",
@@ -144,7 +151,7 @@ func (s *Startup) checkCofounder(ctx context.Context) error {
 func (s *Startup) foreignCofounder(ctx context.Context) *peerDescription {
 	ctx, cancel := context.WithTimeout(ctx, cofounderTimeout)
 	defer cancel()
-	for r := range s.describePeers(ctx) {
+	for r := range describe(ctx, s.Dial, s.listedPeers()) {
 		if r.err == nil && r.description.GetClusterId() != s.Flags.ClusterID() {
 			return &r
 		}
@@ -182,22 +189,27 @@ func (s *Startup) claim(ctx context.Context, url string, id datadir.Identity) (d
 type peerDescription struct {
 	url         string
 	description *admissionpb.Description
+	dialBack    *admissionpb.DialBackResult
+	nonce       uint64
 	err         error
 }
 
-// describePeers asks all listed peers at once, so that one that hangs delays nothing, and yields their responses
-// as they arrive.
-func (s *Startup) describePeers(ctx context.Context) iter.Seq[peerDescription] {
-	var urls []string
+// listedPeers returns the URLs of the other members of --initial-cluster.
+func (s *Startup) listedPeers() (urls []string) {
 	for _, m := range s.listed() {
 		if m.Name != s.Flags.Name {
 			urls = append(urls, m.PeerURLs...)
 		}
 	}
-	return describe(ctx, s.Dial, urls)
+	return urls
 }
 
 func describe(ctx context.Context, dial transport.Config, urls []string) iter.Seq[peerDescription] {
+	return requestAll(ctx, dial, urls, &admissionpb.Request{})
+}
+
+// requestAll asks all URLs at once, so that one that hangs delays nothing, and yields their responses as they arrive.
+func requestAll(ctx context.Context, dial transport.Config, urls []string, req *admissionpb.Request) iter.Seq[peerDescription] {
 	return func(yield func(peerDescription) bool) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -206,8 +218,8 @@ func describe(ctx context.Context, dial transport.Config, urls []string) iter.Se
 		results := make(chan peerDescription, len(urls))
 		for _, url := range urls {
 			wg.Go(func() {
-				response, err := request(ctx, dial, url, &admissionpb.Request{})
-				results <- peerDescription{url, response.GetDescription(), err}
+				response, err := request(ctx, dial, url, req)
+				results <- peerDescription{url, response.GetDescription(), response.GetDialBack(), response.GetNonce(), err}
 			})
 		}
 		for range urls {

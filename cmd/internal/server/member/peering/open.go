@@ -57,6 +57,7 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 	case stored.Joining && unused == nil && (s.bootstrapping(stored) || stored.Claim != 0):
 		id, err = s.create(ctx, *stored) // the first start failed before there was a log to vote in
 	default:
+		s.logIgnoredJoin(stored)
 		id, err = *stored, s.check(ctx, stored)
 	}
 	if err != nil {
@@ -114,9 +115,12 @@ func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadi
 	if err := s.validateCluster(ctx); err != nil {
 		return previous, err
 	}
+	if f.Join.Enabled() {
+		return s.selfJoin(ctx, previous)
+	}
 	// A restored directory founds a cluster whatever the state flag says, as in etcd.
 	if !f.NewCluster() && s.Restored == nil {
-		return s.join(ctx, previous.Claim)
+		return s.join(ctx, s.applicant(previous.Claim), s.listedPeers())
 	}
 	if err := s.checkCofounder(ctx); err != nil {
 		return previous, err
@@ -169,7 +173,7 @@ func (s *Startup) checkLogExists(id *datadir.Identity) error {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	case err != nil || !datadir.HasWAL(s.Flags.DataDir):
-		return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was, or %s", dir, admission.ReplaceAdvice(id.StoreID))
+		return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was, or %s", dir, admission.ReplaceAdvice(id.StoreID, id.Name))
 	}
 	return nil
 }
@@ -185,7 +189,7 @@ func (s *Startup) checkOwner(id *datadir.Identity) error {
 		for _, u := range f.InitialAdvertisePeerURLs {
 			if m.ID != id.StoreID && slices.Contains(m.PeerURLs, u.String()) {
 				return fmt.Errorf("data directory %s belongs to member %s (%s), but the flags describe member %s: correct --name and the peer URLs, name another --data-dir, or %s",
-					f.DataDir, id.StoreID, id.Name, m.ID, admission.ReplaceAdvice(m.ID))
+					f.DataDir, id.StoreID, id.Name, m.ID, admission.ReplaceAdvice(m.ID, m.Name))
 			}
 		}
 	}

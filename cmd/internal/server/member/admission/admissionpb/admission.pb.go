@@ -330,10 +330,12 @@ type Description struct {
 	Table []byte `protobuf:"bytes,5,opt,name=table,proto3" json:"table,omitempty"`
 	// The cluster was recovered from a converted one, so --single-group is ignored.
 	WasSingleGroup bool `protobuf:"varint,6,opt,name=was_single_group,json=wasSingleGroup,proto3" json:"was_single_group,omitempty"`
-	// Release 0.8 sends neither of the following.
+	// Release 0.8 sends none of the following.
 	LevelPromised uint32 `protobuf:"varint,7,opt,name=level_promised,json=levelPromised,proto3" json:"level_promised,omitempty"`
 	// The sender's id, while it waits to promise the lowest level at which it serves.
-	Waiting       uint64 `protobuf:"fixed64,8,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Waiting uint64 `protobuf:"fixed64,8,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// The names of the removed members that the sender knows, by id.
+	RemovedNames  map[uint64]string `protobuf:"bytes,9,rep,name=removed_names,json=removedNames,proto3" json:"removed_names,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -424,6 +426,13 @@ func (x *Description) GetWaiting() uint64 {
 	return 0
 }
 
+func (x *Description) GetRemovedNames() map[uint64]string {
+	if x != nil {
+		return x.RemovedNames
+	}
+	return nil
+}
+
 // Claim asks the recipient to bind a member id to the sender's data directory.
 type Claim struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -485,6 +494,105 @@ func (x *Claim) GetNumber() uint64 {
 	return 0
 }
 
+// DialBack asks a member whether it reaches the sender, which is not a member yet, at its peer URLs.
+type DialBack struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	PeerUrls []string               `protobuf:"bytes,1,rep,name=peer_urls,json=peerUrls,proto3" json:"peer_urls,omitempty"`
+	// A random number that tells the sender from other nodes.
+	Nonce         uint64 `protobuf:"fixed64,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DialBack) Reset() {
+	*x = DialBack{}
+	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DialBack) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DialBack) ProtoMessage() {}
+
+func (x *DialBack) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DialBack.ProtoReflect.Descriptor instead.
+func (*DialBack) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *DialBack) GetPeerUrls() []string {
+	if x != nil {
+		return x.PeerUrls
+	}
+	return nil
+}
+
+func (x *DialBack) GetNonce() uint64 {
+	if x != nil {
+		return x.Nonce
+	}
+	return 0
+}
+
+type DialBackResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty if the sender was reached.
+	Error         string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DialBackResult) Reset() {
+	*x = DialBackResult{}
+	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DialBackResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DialBackResult) ProtoMessage() {}
+
+func (x *DialBackResult) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DialBackResult.ProtoReflect.Descriptor instead.
+func (*DialBackResult) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *DialBackResult) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // A request with a status gets a status. Any other request gets a description.
 type Request struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -493,14 +601,18 @@ type Request struct {
 	To    uint64 `protobuf:"fixed64,2,opt,name=to,proto3" json:"to,omitempty"`
 	Claim *Claim `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
 	// The sender's own description, if it is waiting.
-	Description   *Description `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
+	Description *Description `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
+	// Release 0.8 ignores it.
+	DialBack *DialBack `protobuf:"bytes,5,opt,name=dial_back,json=dialBack,proto3" json:"dial_back,omitempty"`
+	// Asks the sender of a DialBack for its nonce.
+	WantNonce     bool `protobuf:"varint,6,opt,name=want_nonce,json=wantNonce,proto3" json:"want_nonce,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[5]
+	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -512,7 +624,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[5]
+	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -525,7 +637,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDescGZIP(), []int{5}
+	return file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Request) GetStatus() *Status {
@@ -556,6 +668,20 @@ func (x *Request) GetDescription() *Description {
 	return nil
 }
 
+func (x *Request) GetDialBack() *DialBack {
+	if x != nil {
+		return x.DialBack
+	}
+	return nil
+}
+
+func (x *Request) GetWantNonce() bool {
+	if x != nil {
+		return x.WantNonce
+	}
+	return false
+}
+
 type Response struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Status *Status                `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"`
@@ -563,14 +689,16 @@ type Response struct {
 	Refusal     string       `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	Description *Description `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
 	// Why the claim was refused, as a pdpb.Refusal.
-	ClaimRefusal  uint32 `protobuf:"varint,4,opt,name=claim_refusal,json=claimRefusal,proto3" json:"claim_refusal,omitempty"`
+	ClaimRefusal  uint32          `protobuf:"varint,4,opt,name=claim_refusal,json=claimRefusal,proto3" json:"claim_refusal,omitempty"`
+	DialBack      *DialBackResult `protobuf:"bytes,5,opt,name=dial_back,json=dialBack,proto3" json:"dial_back,omitempty"`
+	Nonce         uint64          `protobuf:"fixed64,6,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[6]
+	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -582,7 +710,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[6]
+	mi := &file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -595,7 +723,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Response) GetStatus() *Status {
@@ -622,6 +750,20 @@ func (x *Response) GetDescription() *Description {
 func (x *Response) GetClaimRefusal() uint32 {
 	if x != nil {
 		return x.ClaimRefusal
+	}
+	return 0
+}
+
+func (x *Response) GetDialBack() *DialBackResult {
+	if x != nil {
+		return x.DialBack
+	}
+	return nil
+}
+
+func (x *Response) GetNonce() uint64 {
+	if x != nil {
+		return x.Nonce
 	}
 	return 0
 }
@@ -659,7 +801,7 @@ const file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawD
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
 	"\tpeer_urls\x18\x03 \x03(\tR\bpeerUrls\x12\x18\n" +
-	"\astarted\x18\x04 \x01(\bR\astarted\"\x90\x02\n" +
+	"\astarted\x18\x04 \x01(\bR\astarted\"\xa9\x03\n" +
 	"\vDescription\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
@@ -669,22 +811,36 @@ const file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawD
 	"\x05table\x18\x05 \x01(\fR\x05table\x12(\n" +
 	"\x10was_single_group\x18\x06 \x01(\bR\x0ewasSingleGroup\x12%\n" +
 	"\x0elevel_promised\x18\a \x01(\rR\rlevelPromised\x12\x18\n" +
-	"\awaiting\x18\b \x01(\x06R\awaiting\"[\n" +
+	"\awaiting\x18\b \x01(\x06R\awaiting\x12V\n" +
+	"\rremoved_names\x18\t \x03(\v21.braid.admission.v1.Description.RemovedNamesEntryR\fremovedNames\x1a?\n" +
+	"\x11RemovedNamesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"[\n" +
 	"\x05Claim\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x06R\bmemberId\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x06R\x06number\"\xc1\x01\n" +
+	"\x06number\x18\x03 \x01(\x06R\x06number\"=\n" +
+	"\bDialBack\x12\x1b\n" +
+	"\tpeer_urls\x18\x01 \x03(\tR\bpeerUrls\x12\x14\n" +
+	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"&\n" +
+	"\x0eDialBackResult\x12\x14\n" +
+	"\x05error\x18\x01 \x01(\tR\x05error\"\x9b\x02\n" +
 	"\aRequest\x122\n" +
 	"\x06status\x18\x01 \x01(\v2\x1a.braid.admission.v1.StatusR\x06status\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x06R\x02to\x12/\n" +
 	"\x05claim\x18\x03 \x01(\v2\x19.braid.admission.v1.ClaimR\x05claim\x12A\n" +
-	"\vdescription\x18\x04 \x01(\v2\x1f.braid.admission.v1.DescriptionR\vdescription\"\xc0\x01\n" +
+	"\vdescription\x18\x04 \x01(\v2\x1f.braid.admission.v1.DescriptionR\vdescription\x129\n" +
+	"\tdial_back\x18\x05 \x01(\v2\x1c.braid.admission.v1.DialBackR\bdialBack\x12\x1d\n" +
+	"\n" +
+	"want_nonce\x18\x06 \x01(\bR\twantNonce\"\x97\x02\n" +
 	"\bResponse\x122\n" +
 	"\x06status\x18\x01 \x01(\v2\x1a.braid.admission.v1.StatusR\x06status\x12\x18\n" +
 	"\arefusal\x18\x02 \x01(\tR\arefusal\x12A\n" +
 	"\vdescription\x18\x03 \x01(\v2\x1f.braid.admission.v1.DescriptionR\vdescription\x12#\n" +
-	"\rclaim_refusal\x18\x04 \x01(\rR\fclaimRefusalB8Z6braid/cmd/internal/server/member/admission/admissionpbb\x06proto3"
+	"\rclaim_refusal\x18\x04 \x01(\rR\fclaimRefusal\x12?\n" +
+	"\tdial_back\x18\x05 \x01(\v2\".braid.admission.v1.DialBackResultR\bdialBack\x12\x14\n" +
+	"\x05nonce\x18\x06 \x01(\x06R\x05nonceB8Z6braid/cmd/internal/server/member/admission/admissionpbb\x06proto3"
 
 var (
 	file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDescOnce sync.Once
@@ -698,30 +854,36 @@ func file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDe
 	return file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDescData
 }
 
-var file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_cmd_internal_server_member_admission_admissionpb_admission_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_cmd_internal_server_member_admission_admissionpb_admission_proto_goTypes = []any{
-	(*Run)(nil),         // 0: braid.admission.v1.Run
-	(*Status)(nil),      // 1: braid.admission.v1.Status
-	(*Founder)(nil),     // 2: braid.admission.v1.Founder
-	(*Description)(nil), // 3: braid.admission.v1.Description
-	(*Claim)(nil),       // 4: braid.admission.v1.Claim
-	(*Request)(nil),     // 5: braid.admission.v1.Request
-	(*Response)(nil),    // 6: braid.admission.v1.Response
+	(*Run)(nil),            // 0: braid.admission.v1.Run
+	(*Status)(nil),         // 1: braid.admission.v1.Status
+	(*Founder)(nil),        // 2: braid.admission.v1.Founder
+	(*Description)(nil),    // 3: braid.admission.v1.Description
+	(*Claim)(nil),          // 4: braid.admission.v1.Claim
+	(*DialBack)(nil),       // 5: braid.admission.v1.DialBack
+	(*DialBackResult)(nil), // 6: braid.admission.v1.DialBackResult
+	(*Request)(nil),        // 7: braid.admission.v1.Request
+	(*Response)(nil),       // 8: braid.admission.v1.Response
+	nil,                    // 9: braid.admission.v1.Description.RemovedNamesEntry
 }
 var file_cmd_internal_server_member_admission_admissionpb_admission_proto_depIdxs = []int32{
-	0, // 0: braid.admission.v1.Status.runs:type_name -> braid.admission.v1.Run
-	0, // 1: braid.admission.v1.Status.recipient_run:type_name -> braid.admission.v1.Run
-	2, // 2: braid.admission.v1.Description.founders:type_name -> braid.admission.v1.Founder
-	1, // 3: braid.admission.v1.Request.status:type_name -> braid.admission.v1.Status
-	4, // 4: braid.admission.v1.Request.claim:type_name -> braid.admission.v1.Claim
-	3, // 5: braid.admission.v1.Request.description:type_name -> braid.admission.v1.Description
-	1, // 6: braid.admission.v1.Response.status:type_name -> braid.admission.v1.Status
-	3, // 7: braid.admission.v1.Response.description:type_name -> braid.admission.v1.Description
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	0,  // 0: braid.admission.v1.Status.runs:type_name -> braid.admission.v1.Run
+	0,  // 1: braid.admission.v1.Status.recipient_run:type_name -> braid.admission.v1.Run
+	2,  // 2: braid.admission.v1.Description.founders:type_name -> braid.admission.v1.Founder
+	9,  // 3: braid.admission.v1.Description.removed_names:type_name -> braid.admission.v1.Description.RemovedNamesEntry
+	1,  // 4: braid.admission.v1.Request.status:type_name -> braid.admission.v1.Status
+	4,  // 5: braid.admission.v1.Request.claim:type_name -> braid.admission.v1.Claim
+	3,  // 6: braid.admission.v1.Request.description:type_name -> braid.admission.v1.Description
+	5,  // 7: braid.admission.v1.Request.dial_back:type_name -> braid.admission.v1.DialBack
+	1,  // 8: braid.admission.v1.Response.status:type_name -> braid.admission.v1.Status
+	3,  // 9: braid.admission.v1.Response.description:type_name -> braid.admission.v1.Description
+	6,  // 10: braid.admission.v1.Response.dial_back:type_name -> braid.admission.v1.DialBackResult
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_server_member_admission_admissionpb_admission_proto_init() }
@@ -735,7 +897,7 @@ func file_cmd_internal_server_member_admission_admissionpb_admission_proto_init(
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDesc), len(file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
