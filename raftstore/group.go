@@ -189,6 +189,7 @@ type Group struct {
 	released      uint64 // the highest index that the machine has passed to Truncate
 	installToken  uint64 // of the record that completed the last installation
 
+	acks           acks
 	heir           succession
 	leadership     leadership
 	candidacyToken uint64 // of the record for which the newest vote requests wait
@@ -541,6 +542,8 @@ func (g *Group) step(m *raftpb.Message) {
 		}
 	}
 	switch t {
+	case raftpb.MsgApp:
+		g.acks.noteAppend(m, g.committed)
 	case raftpb.MsgHeartbeatResp:
 		g.probing = true
 		if p := g.polls.peer(raftid.ReplicaID(m.GetFrom())); p != nil {
