@@ -7,6 +7,7 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/region/regionpb"
 	"braid/router/stage"
 )
 
@@ -55,15 +56,6 @@ func (p point) checkInner(rev int64) error {
 	return nil
 }
 
-// permittedPoint returns a point at which the request is permitted.
-func (r *Router) permittedPoint(ctx context.Context) (point, error) {
-	p, fence, err := r.confirmedPoint(ctx)
-	if err == nil {
-		_, err = permitted(ctx, fence)
-	}
-	return p, err
-}
-
 // readPoint returns a point.
 func (r *Router) readPoint(ctx context.Context) (point, error) {
 	p, _, err := r.confirmedPoint(ctx)
@@ -88,23 +80,17 @@ func (r *Router) confirmedPoint(ctx context.Context) (point, pdpb.Fence, error) 
 }
 
 // at runs a read at a point: a confirmed one, or for a serializable read one that this node can
-// serve by itself. It starts over when the read loses a race against removal; fn must therefore
-// not have given anything away when it returns errRaced or errBehind.
+// serve by itself. It starts over when the read loses a race against removal, or names a revision that this node has
+// not reached; fn must therefore not have given anything away when it returns errRaced, errBehind or FutureRevision.
 func (r *Router) at(ctx context.Context, serializable bool, spans []mvcc.Span, fn func(ctx context.Context, p point) error) error {
 	defer stage.Begin(ctx, stage.Read).End()
 	for i := 0; ; i++ {
 		var err error
 		// A lagging node's own point may be compacted elsewhere, however often it is tried.
 		if serializable && i < racesMax/2 {
-			if _, err = permitted(ctx, 0); err == nil {
-				err = r.atLocal(ctx, spans, fn)
-			}
+			err = r.atSerializable(ctx, spans, fn)
 		} else {
-			var p point
-			if p, err = r.permittedPoint(ctx); err == nil {
-				err = fn(ctx, p)
-				r.told.raise(int64(p.rev))
-			}
+			err = r.atConfirmed(ctx, ctx, fn)
 		}
 		if !errors.Is(err, errRaced) {
 			return err
@@ -113,6 +99,35 @@ func (r *Router) at(ctx context.Context, serializable bool, spans []mvcc.Span, f
 			return compacted()
 		}
 	}
+}
+
+// atConfirmed reads at a read point, for which it waits until pointCtx ends.
+func (r *Router) atConfirmed(ctx, pointCtx context.Context, fn func(ctx context.Context, p point) error) error {
+	p, fence, err := r.confirmedPoint(pointCtx)
+	if err != nil {
+		return err
+	}
+	if _, err := permitted(ctx, fence); err != nil {
+		return err
+	}
+	defer r.told.raise(int64(p.rev))
+	return fn(ctx, p)
+}
+
+// atSerializable reads at this node's own point, unless the read names a later revision. Another member may have
+// returned that revision, so only a read point proves that it is in the future. The wait for one is short, because
+// the client can then try a member that has the revision.
+func (r *Router) atSerializable(ctx context.Context, spans []mvcc.Span, fn func(ctx context.Context, p point) error) error {
+	if _, err := permitted(ctx, 0); err != nil {
+		return err
+	}
+	err := r.atLocal(ctx, spans, fn)
+	if codeOf(err) != regionpb.FutureRevision {
+		return err
+	}
+	pointCtx, cancel := context.WithTimeout(ctx, 2*r.opts.LocalWait)
+	defer cancel()
+	return r.atConfirmed(ctx, pointCtx, fn)
 }
 
 // atLocal reads at the newest mark of this node, once that has come up to what the node has told and
