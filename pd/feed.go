@@ -1,6 +1,7 @@
 package pd
 
 import (
+	"cmp"
 	"slices"
 
 	"braid/pd/order"
@@ -22,17 +23,14 @@ const dropsMax = 16
 // reusedItemsMax bounds the buffer that a remote stream keeps between frames.
 const reusedItemsMax = 512
 
-// feed keeps the streams of a pd member. A cut costs the streams of the regions that moved and
-// nothing else: there is a list of subscribers for each region, and streams that have nothing to
-// say are not visited. It is owned by the replica's owner. Bounded by one stream per store and one
+// feed keeps the streams of a pd member. Each cut sends its watermark to every stream, and its items to the
+// subscribers of their regions. It is owned by the replica's owner. Bounded by one stream per store and one
 // subscription per region and stream.
 type feed struct {
 	self     raftid.StoreID
 	life     uint64
-	streams  map[raftid.StoreID]*stream
+	streams  []*stream // by store, so that simulations repeat
 	byRegion map[pdpb.RegionID][]*stream
-	touched  []*stream
-	wanting  []*stream // asked for a mark that is not applied here yet
 	buf      []byte
 }
 
@@ -44,35 +42,27 @@ type stream struct {
 	subs    map[pdpb.RegionID]struct{}
 	acks    []order.Ack
 	items   []pdpb.Item
-	touched bool
-	sent    pdpb.Cut // the newest mark sent
-	want    pdpb.Cut // a mark at or above it was asked for (S4)
-	waiting bool     // in feed.wanting
+	due     bool // the next flush sends a frame
 	drops   int
 }
 
 func newFeed(self raftid.StoreID, life uint64) *feed {
-	return &feed{self: self, life: life, streams: map[raftid.StoreID]*stream{}, byRegion: map[pdpb.RegionID][]*stream{}}
+	return &feed{self: self, life: life, byRegion: map[pdpb.RegionID][]*stream{}}
 }
 
-func (f *feed) touch(s *stream) {
-	if !s.touched {
-		s.touched = true
-		f.touched = append(f.touched, s)
+// find returns the stream of a store or nil, and its place in streams.
+func (f *feed) find(store raftid.StoreID) (*stream, int) {
+	at, found := slices.BinarySearchFunc(f.streams, store, func(s *stream, id raftid.StoreID) int { return cmp.Compare(s.store, id) })
+	if !found {
+		return nil, at
 	}
-}
-
-func (f *feed) wait(s *stream) {
-	if !s.waiting {
-		s.waiting = true
-		f.wanting = append(f.wanting, s)
-	}
+	return f.streams[at], at
 }
 
 // subscribe changes a stream. What it acknowledges is the state of core, which is the state of
 // the frame that carries the acknowledgement or an earlier one whose later items are in the frame.
 func (f *feed) subscribe(core *order.Core, from raftid.StoreID, req *order.Subscribe) {
-	s := f.streams[from]
+	s, at := f.find(from)
 	if s != nil && req.Session < s.session {
 		return // late
 	}
@@ -87,7 +77,7 @@ func (f *feed) subscribe(core *order.Core, from raftid.StoreID, req *order.Subsc
 			f.drop(s)
 		}
 		s = &stream{store: from, session: req.Session, subs: map[pdpb.RegionID]struct{}{}}
-		f.streams[from] = s
+		f.streams = slices.Insert(f.streams, at, s)
 	}
 	for _, id := range req.Remove {
 		f.remove(s, id)
@@ -95,7 +85,7 @@ func (f *feed) subscribe(core *order.Core, from raftid.StoreID, req *order.Subsc
 	for _, a := range req.Add {
 		f.ack(core, s, a.Region, a.Have)
 	}
-	f.touch(s)
+	s.due = true
 }
 
 // ack subscribes a region, or acknowledges it once more. A region that pd does not know is not
@@ -120,7 +110,7 @@ func (f *feed) ack(core *order.Core, s *stream, id pdpb.RegionID, have uint64) {
 func (f *feed) ended(core *order.Core, id pdpb.RegionID) {
 	for _, s := range f.byRegion[id] {
 		f.ack(core, s, id, 0)
-		f.touch(s)
+		s.due = true
 	}
 }
 
@@ -144,44 +134,27 @@ func (f *feed) drop(s *stream) {
 	for id := range s.subs {
 		f.remove(s, id)
 	}
-	delete(f.streams, s.store)
-	if i := slices.Index(f.touched, s); i >= 0 {
-		f.touched = slices.Delete(f.touched, i, i+1)
-	}
+	_, at := f.find(s.store)
+	f.streams = slices.Delete(f.streams, at, at+1)
 }
 
-// cut hands a cut's items to the streams of their regions.
+// cut hands a cut's items to the streams of their regions. The other streams get its watermark, because any store may
+// be asked for the newest revision next.
 func (f *feed) cut(res *order.CutResult) {
 	for i := range res.Items {
 		for _, s := range f.byRegion[res.Items[i].Region] {
 			s.items = append(s.items, res.Items[i])
-			f.touch(s)
 		}
 	}
-	for _, s := range f.wanting {
-		s.waiting = false
-		if f.streams[s.store] == s {
-			f.touch(s)
-		}
-	}
-	f.wanting = f.wanting[:0]
-	// In process a mark costs a function call, and saves a reader on this store from asking.
-	if s := f.streams[f.self]; s != nil {
-		f.touch(s)
-	}
+	f.all()
 }
 
-// wantMark takes a reader's request for a mark at or above cut. A mark that was sent before is
-// sent once more: should its frame have been lost, the next one shows it.
+// wantMark takes word that a store waits for a cut. If that was sent already, its frame may have been lost, which
+// the next one shows.
 func (f *feed) wantMark(now pdpb.Cut, from raftid.StoreID, session uint64, cut pdpb.Cut) {
-	s := f.streams[from]
-	if s == nil || s.session != session {
-		return
-	}
-	if s.want = max(s.want, cut); cut <= now {
-		f.touch(s)
-	} else {
-		f.wait(s)
+	s, _ := f.find(from)
+	if s != nil && s.session == session && cut <= now {
+		s.due = true
 	}
 }
 
@@ -200,35 +173,28 @@ func (f *feed) jumped(core *order.Core) {
 			}
 			return int(int64(a.N - b.N))
 		})
-		f.touch(s)
+		s.due = true
 	}
-	f.sortTouched()
 }
 
-// all makes every stream say something: the idle mark (S4), or news about the leader.
+// all makes every stream send a frame: for a cut, for news about the leader, or to show that it is alive.
 func (f *feed) all() {
 	for _, s := range f.streams {
-		f.touch(s)
+		s.due = true
 	}
-	f.sortTouched()
 }
 
-// sortTouched makes the order of frames independent of the order in which a map gives its keys, so
-// that simulations repeat.
-func (f *feed) sortTouched() {
-	slices.SortFunc(f.touched, func(a, b *stream) int { return int(int64(a.store - b.store)) })
-}
-
-// flush sends one frame to each touched stream.
+// flush sends the frames that are due.
 func (f *feed) flush(mark pdpb.Mark, role order.Role, dir uint64, local func(*order.Frame), remote Sender) {
-	touched := f.touched
-	f.touched = nil
-	for _, s := range touched {
-		s.touched = false
+	var unreachable []*stream
+	for _, s := range f.streams {
+		if !s.due {
+			continue
+		}
+		s.due = false
 		s.seq++
 		fr := &order.Frame{Session: s.session, Seq: s.seq, Life: f.life, Role: role, Dir: dir, Acks: s.acks, Items: s.items, Mark: mark}
 		s.acks, s.items = nil, nil
-		s.sent = mark.Cut
 		if s.store == f.self {
 			if local != nil {
 				local(fr)
@@ -240,12 +206,15 @@ func (f *feed) flush(mark pdpb.Mark, role order.Role, dir uint64, local func(*or
 			}
 			if remote != nil && remote.SendFrame(s.store, append([]byte(nil), f.buf...)) {
 				s.drops = 0
-			} else if s.drops++; s.drops >= dropsMax {
-				f.drop(s)
+			} else {
+				s.drops++
 			}
 		}
-		if s.want > mark.Cut && f.streams[s.store] == s {
-			f.wait(s)
+		if s.drops >= dropsMax {
+			unreachable = append(unreachable, s)
 		}
+	}
+	for _, s := range unreachable {
+		f.drop(s)
 	}
 }

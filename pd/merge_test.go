@@ -138,13 +138,13 @@ func TestMergeAborts(t *testing.T) {
 func TestSkippedMergeEndsSubscriptions(t *testing.T) {
 	l, f := newMergeLab(t), newFeed(1, 1)
 	f.subscribe(l.core, 1, &order.Subscribe{Session: 1})
-	f.ack(l.core, f.streams[1], 3, 0)
+	f.ack(l.core, f.streams[0], 3, 0)
 	m := l.open()
 	l.freeze(2, m)
 	l.freeze(3, m)
 	l.command(pdpb.CommitMerge, m, 0)
 	f.jumped(l.core)
-	if acks := f.streams[1].acks; len(acks) != 1 || acks[0].Newest != order.EndedItem {
+	if acks := f.streams[0].acks; len(acks) != 1 || acks[0].Newest != order.EndedItem {
 		t.Errorf("acknowledgements: %+v", acks)
 	}
 }

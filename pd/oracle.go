@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -105,6 +106,24 @@ func (o *Oracle) WantMark(cut pdpb.Cut) {
 	if o.MultiGroup() {
 		o.cfg.Client.WantMark(cut)
 	}
+}
+
+// ConfirmRevision calls done once with a revision that covers every write acknowledged before the call. It waits for
+// a quorum without limit. The revision is 0 if the client refuses the request, and in single-group mode, where a member
+// reports its own progress as etcd's do.
+func (o *Oracle) ConfirmRevision(done func(mvcc.Revision)) {
+	if !o.MultiGroup() {
+		done(0)
+		return
+	}
+	o.cfg.Client.ReadPointFunc(func(p pdpb.ReadPoint, err error) {
+		if err != nil {
+			done(0)
+			return
+		}
+		o.cfg.Client.WantMark(p.Cut)
+		done(p.Rev)
+	})
 }
 
 // ProposeFunc is that of order.Client or of SingleClient. An event that the conversion overtakes fails with

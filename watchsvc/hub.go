@@ -94,8 +94,9 @@ type Options struct {
 	// Current is the newest revision the store has heard of, 0 for none. A cut has given it, or will
 	// have when word of it comes.
 	Current func() mvcc.Revision
-	// Demand asks for word from the order about regions that have been quiet; it must not block.
-	Demand func()
+	// Confirm calls done once, on any goroutine, with a revision that covers every write acknowledged before the
+	// call, or with 0 if Current must do. It must not block.
+	Confirm func(done func(mvcc.Revision))
 	// TakeWoken returns the watermark of idle sources, and the regions that have ceased to be idle since the last
 	// call. An IdleSource needs it. It must not block.
 	TakeWoken func() (rev mvcc.Revision, regions []uint64)
@@ -123,7 +124,7 @@ type Options struct {
 	// WatchersMax bounds the watchers of the store (1,000,000); more are refused. Those that a
 	// compaction ended count until their clients cancel them, as in etcd.
 	WatchersMax int
-	// ProgressWait is how long a progress request waits for quiet regions to be heard of (80 ms).
+	// ProgressWait is how long a progress request waits for a confirmed revision and for its regions (80 ms).
 	ProgressWait time.Duration
 	// Rest lets time pass on the goroutine that serves a stream, between two looks at the history
 	// while others write: as long as the last look and the delivery of what it found took, or
@@ -183,8 +184,8 @@ func (o Options) withDefaults() Options {
 	if o.TakeWoken == nil {
 		o.TakeWoken = func() (mvcc.Revision, []uint64) { return 0, nil }
 	}
-	if o.Demand == nil {
-		o.Demand = func() {}
+	if o.Confirm == nil {
+		o.Confirm = func(done func(mvcc.Revision)) { done(0) }
 	}
 	return o
 }
@@ -218,6 +219,8 @@ type Hub struct {
 	loose  []looseGroup
 	asking map[*Stream]struct{} // have progress requests that wait
 	hint   mvcc.Revision        // compaction floor told by Compacted; guarded by mu
+
+	confirmations confirmations // guarded by mu
 
 	tracked map[uint64][]*source // sources that became idle, by region; guarded by mu
 
@@ -272,8 +275,8 @@ func (g *group) removeMember(w *watcher) {
 // pumpRevisions is how many revisions are released to a group before others have a turn.
 const pumpRevisions = 4096
 
-// demandEvery is how often word is asked for while a progress request waits.
-const demandEvery = 10 * time.Millisecond
+// waitingTurn is how often the hub checks the deadlines of progress requests and parked groups.
+const waitingTurn = 10 * time.Millisecond
 
 // ErrClosed is returned by what a stream waits for when the hub is closed.
 var ErrClosed = errors.New("watchsvc: closed")

@@ -27,7 +27,6 @@ type store struct {
 	events  []mvcc.Version // in order
 	floor   mvcc.Revision
 	current mvcc.Revision
-	demands int
 }
 
 // quietSource is a local replica without a leader, in which nothing happens.
@@ -138,11 +137,6 @@ func newLab(t *testing.T, o Options) *lab {
 		l.s.mu.Lock()
 		defer l.s.mu.Unlock()
 		return l.s.current
-	}
-	o.Demand = func() {
-		l.s.mu.Lock()
-		defer l.s.mu.Unlock()
-		l.s.demands++
 	}
 	l.hub = NewHub(o)
 	t.Cleanup(l.hub.Close)
@@ -407,37 +401,6 @@ func TestRegionsDoNotWaitForEachOther(t *testing.T) {
 	}
 }
 
-// TestProgressWaitsForQuietRegions: a progress request asks for word of them, does not claim more
-// than is known, and has no answer while a watcher is not served.
-func TestProgressWaitsForQuietRegions(t *testing.T) {
-	l := newLab(t, Options{ProgressWait: time.Hour})
-	s := l.hub.NewStream()
-	defer s.Close()
-	s.RequestProgress() // nobody: no answer
-	l.watch(s, 0, mvcc.Span{Start: []byte("c")})
-	rev := l.put(0, "a", true)
-	s.RequestProgress()
-	for asked := false; !asked; {
-		l.s.mu.Lock()
-		asked = l.s.demands > 0
-		l.s.mu.Unlock()
-	}
-	if r, ok, _ := s.Next(context.Background()); ok {
-		t.Fatalf("%+v before the region was heard of", r)
-	}
-	l.regions[2].complete(rev)
-	l.hub.Poke()
-	if r := l.take(s); r.ID != AllWatchers || r.Revision != rev || len(r.Events) != 0 {
-		t.Fatalf("%+v", r)
-	}
-	l.watch(s, rev+5, mvcc.Span{Start: []byte("c")})
-	s.RequestProgress() // one begins in the future: no answer
-	rev = l.put(2, "c", false)
-	if r := l.take(s); r.ID != 0 || r.Revision != rev {
-		t.Fatalf("%+v", r)
-	}
-}
-
 // answered waits until no progress request waits.
 func (l *lab) answered() {
 	l.t.Helper()
@@ -591,7 +554,6 @@ func TestCatchUpRests(t *testing.T) {
 		o := tiny
 		o.Now = func() time.Time { return now }
 		o.Current = func() mvcc.Revision { return s.current }
-		o.Demand = func() {}
 		o.Rest = func(_ context.Context, took time.Duration) error {
 			if rests++; took != now.Sub(began) {
 				t.Errorf("a rest of %v, %v after the last look began", took, now.Sub(began))

@@ -20,7 +20,7 @@ func (h *Hub) run() {
 		case <-timer.C:
 		}
 		if h.Turn() {
-			timer.Reset(demandEvery)
+			timer.Reset(waitingTurn)
 		}
 	}
 }
@@ -30,9 +30,8 @@ func (h *Hub) run() {
 func (h *Hub) Turn() (waiting bool) {
 	for h.pump() {
 	}
-	if waiting = h.resolve(h.o.Now()); waiting {
-		h.o.Demand()
-	}
+	h.confirm()
+	waiting = h.resolve(h.o.Now())
 	return h.unpark(h.o.Now()) || waiting
 }
 
@@ -114,17 +113,4 @@ func (h *Hub) release(g *group) (more bool) {
 func (h *Hub) fallBehind(w *watcher, next mvcc.Revision) {
 	w.synced, w.next = false, next
 	w.stream.addBehind(w)
-}
-
-// resolve answers progress requests that can be answered now, forgets those whose time is up, and
-// says whether some still wait.
-func (h *Hub) resolve(now time.Time) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for s := range h.asking {
-		if s.answerProgress(now); len(s.asked) == 0 {
-			delete(h.asking, s)
-		}
-	}
-	return len(h.asking) > 0
 }

@@ -96,16 +96,6 @@ func (w *watcher) drops(v *mvcc.Version) bool {
 	return w.noPut
 }
 
-// progress is a request that waits.
-type progress struct {
-	target mvcc.Revision
-	until  time.Time
-}
-
-// progressMax bounds the requests of a stream that wait, and how far their responses may exceed QueueMax.
-// Further requests are dropped, as etcd drops those that find its event channel full.
-const progressMax = 128
-
 // Stream is some watchers of one client, with one queue of responses. One goroutine calls Watch,
 // Cancel and the progress methods, one (it may be the same) calls Next. Close ends it.
 type Stream struct {
@@ -457,97 +447,6 @@ func (s *Stream) dropBehind(w *watcher) {
 		}
 		s.hub.behind.Add(-1)
 	}
-}
-
-// Progress queues a progress response of one watcher if it has everything there is.
-func (s *Stream) Progress(id int64) {
-	s.hub.mu.Lock()
-	defer s.hub.mu.Unlock()
-	w := s.watchers[id]
-	if w == nil || !w.synced || !w.started() {
-		return
-	}
-	if rev := w.group.frontier; s.push(Response{ID: id, Revision: rev, Tag: w.tag}) {
-		s.highest = max(s.highest, rev) // an answer for all watchers must not be below it
-	}
-}
-
-// started reports whether the watcher's group has reached its start, and what it was sent in an earlier group.
-func (w *watcher) started() bool { return w.group.frontier >= max(w.start, w.next-1) }
-
-// RequestProgress asks for one progress response that speaks for all watchers. As in etcd there is
-// none while a watcher is behind or begins in the future, and none without watchers. It waits a
-// little for regions that were not heard of since the newest revision.
-func (s *Stream) RequestProgress() {
-	h := s.hub
-	target := h.Current()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	s.awaitSources(target) // even if the request is dropped, since the client will repeat it
-	if len(s.watchers) == 0 || s.behind.Load() > 0 || len(s.asked) >= progressMax || s.waiting()+len(s.asked) >= h.o.QueueMax+progressMax || s.over {
-		return
-	}
-	for _, w := range s.watchers {
-		if w.group != nil && w.start > target {
-			return
-		}
-	}
-	s.asked = append(s.asked, progress{target, h.o.Now().Add(h.o.ProgressWait)})
-	h.asking[s] = struct{}{}
-	signal(h.wake)
-}
-
-// awaitSources has the stream's remote sources advance for a progress request. Called with Hub.mu held.
-func (s *Stream) awaitSources(target mvcc.Revision) {
-	for g := range s.shares {
-		for _, src := range g.sources {
-			if len(s.shares) == 1 {
-				src.live.AwaitedThrough(max(target, s.highest))
-			} else {
-				src.live.Awaited() // the response must also cover what the other groups send meanwhile
-			}
-		}
-	}
-}
-
-// answerProgress answers what can be answered. Called with Hub.mu held.
-func (s *Stream) answerProgress(now time.Time) {
-	if len(s.shares) == 0 || s.behind.Load() > 0 {
-		s.asked = nil
-		return
-	}
-	least := mvcc.Latest
-	for g := range s.shares {
-		least = min(least, g.frontier)
-	}
-	started := sync.OnceValue(s.started)
-	kept := s.asked[:0]
-	for _, p := range s.asked {
-		expired := !now.Before(p.until)
-		switch {
-		// Below what the stream has already sent it would be a step back.
-		case least >= s.highest && (least >= p.target || expired) && started():
-			s.control(Response{ID: AllWatchers, Revision: least})
-			s.highest = max(s.highest, least)
-		case !expired:
-			kept = append(kept, p)
-		}
-	}
-	s.asked = kept
-	if len(kept) > 0 {
-		// Since the request, a new watcher may have been told a higher revision, or the sources may have changed.
-		s.awaitSources(kept[len(kept)-1].target)
-	}
-}
-
-// started reports whether all watchers have. Called with Hub.mu held.
-func (s *Stream) started() bool {
-	for _, w := range s.watchers {
-		if w.group != nil && !w.started() {
-			return false
-		}
-	}
-	return true
 }
 
 // Close ends the stream's watchers. Next returns nothing any more.

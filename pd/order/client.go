@@ -232,8 +232,8 @@ func (c *Client) awaitMark(ctx context.Context, w *markWaiter) error {
 	}
 }
 
-// WantMark asks for a mark at or after a cut, for whoever would like to hear of quiet regions
-// without waiting (S4).
+// WantMark reports that something waits for a cut. Its mark comes unasked, unless a frame was lost or the stream has
+// stalled, and this makes the client recover from both sooner.
 func (c *Client) WantMark(cut pdpb.Cut) {
 	c.with(func() { c.core.WantMark(cut) })
 }

@@ -81,7 +81,6 @@ func newClusterOf(stores int, cfg Config, hub watchsvc.Options) *cluster {
 
 func (c *cluster) Current() mvcc.Revision       { return mvcc.Revision(len(c.log) - 1) }
 func (c *cluster) Mark() pdpb.Mark              { return pdpb.Mark{Rev: c.Current()} }
-func (c *cluster) WantRevision(mvcc.Revision)   {}
 func (c *cluster) Alive(id raftid.StoreID) bool { return !c.stores[id-1].down }
 func (c *cluster) Now() time.Duration           { return c.now }
 func (s *store) Regions() []pdpb.Descriptor     { return s.log[s.directory].regions }

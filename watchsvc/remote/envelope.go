@@ -15,7 +15,7 @@ import (
 	"braid/watchsvc/remote/remotepb"
 )
 
-// A poll is wrapped in a remotepb.PollRequest with its options. A prompt has none, and is sent plain. A response is plain
+// A poll is wrapped in a remotepb.PollRequest with its options. Release 0.8 also sends some plain. A response is plain
 // and begins with wireVersion, or is compressed and begins with compressedTag, or is a remotepb.PollResponse, which
 // begins with neither.
 

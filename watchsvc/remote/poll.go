@@ -30,7 +30,7 @@ const (
 )
 
 // poll is one request to a store, for the events of all segments that it feeds. sendPolls starts one for each store,
-// may replace or prompt it while it is in flight, and finish takes its result.
+// may replace it while it is in flight, and finish takes its result.
 type poll struct {
 	request  pollRequest
 	segments []*segment         // parallel to request.regions
@@ -42,7 +42,6 @@ type poll struct {
 	// unproven is set if a segment has not been polled before, or its last poll has shown no leader.
 	unproven bool
 
-	promptAt time.Duration // 0 unless a prompt is due
 	deadline time.Duration
 	slack    time.Duration // the part of the deadline after the wait for events
 	cancel   func()
@@ -73,7 +72,6 @@ func (g *segment) takeAwaited(now time.Duration) {
 	awaited := g.awaited.Swap(false)
 	if awaited {
 		g.upstream.eagerUntil = now + eagerFor
-		g.service.cfg.Order.WantRevision(g.feed.Through()) // a lazy poll has not asked for it
 	}
 }
 
@@ -93,25 +91,6 @@ func (p *poll) outdated(segments []*segment, current mvcc.Revision, eager bool) 
 }
 
 func isRevoked(f *watchsvc.Filter) bool { return f != nil && f.Revoked() }
-
-// prompt tells the store of an eager poll that the order has advanced, so that it asks for a watermark if its regions
-// are quiet (S4). Replacing the poll instead would discard the response of a busy store, which is on its way. It
-// returns when it must be called again.
-func (p *poll) prompt(store raftid.StoreID, current mvcc.Revision, now time.Duration, send Send) (next time.Duration) {
-	if p.mode != eagerPoll || p.request.want > p.least || current <= p.least {
-		return now + idleStep
-	}
-	if p.promptAt == 0 {
-		p.promptAt = now + pollEvery
-	}
-	if now < p.promptAt {
-		return p.promptAt
-	}
-	p.request.want, p.behind = current, true
-	// A poll without regions returns at once. If it fails, the real one ends at its deadline.
-	send(store, (&pollRequest{want: current}).append(nil), func([]byte, error) {})
-	return now + idleStep
-}
 
 func (s *Service) startPoll(sub *subscription, current mvcc.Revision, eager bool, now time.Duration, send Send) {
 	p := newPoll(s, sub, current)
@@ -157,9 +136,6 @@ func (p *poll) chooseMode(sub *subscription, eager bool) {
 		p.mode, p.request.wait = idlePoll, pollIdle
 	case eager || p.unproven || sub.replaced:
 		p.mode = eagerPoll
-	case sub.fed:
-		// A store that has events gets watermarks with them, and need not ask PD.
-		p.mode, p.request.want = lazyPoll, 0
 	default:
 		p.mode = lazyPoll
 	}

@@ -100,7 +100,6 @@ func (s *Server) publish(now time.Duration) (next time.Duration) {
 	for _, p := range q.take() {
 		p.deadline = now + p.wait
 		q.waiting = append(q.waiting, p)
-		s.cfg.Order.WantRevision(p.want)
 	}
 	next = now + idleStep
 	kept := q.waiting[:0]

@@ -51,8 +51,6 @@ type Order interface {
 	Mark() pdpb.Mark
 	// Current is the newest revision the store knows of. It may be ahead of Mark.
 	Current() mvcc.Revision
-	// WantRevision requests a mark at or above a revision that is known to exist (S4).
-	WantRevision(rev mvcc.Revision)
 }
 
 // Network reaches other stores.

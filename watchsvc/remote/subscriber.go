@@ -52,7 +52,6 @@ type subscription struct {
 
 	replaced bool // the last poll was abandoned for one that says more
 	advanced bool // the last response advanced a region
-	fed      bool // the last response had events
 }
 
 // subscribe takes the responses that have arrived and sends the polls that are due.
@@ -103,7 +102,7 @@ func (s *Service) sendPolls(now time.Duration, send Send) (next time.Duration) {
 			s.startPoll(sub, current, eager, now, send)
 		}
 		if p := sub.inflight; p != nil {
-			next = min(next, p.deadline, p.prompt(sub.store, current, now, send))
+			next = min(next, p.deadline)
 		} else if len(sub.segments) > 0 {
 			next = min(next, sub.nextAt)
 		}
@@ -177,7 +176,7 @@ func (sub *subscription) stop(nextAt time.Duration) {
 // finish handles a poll that was answered, failed or timed out.
 func (s *Service) finish(sub *subscription, p *poll, now time.Duration) {
 	store := sub.store
-	sub.advanced, sub.fed = false, false
+	sub.advanced = false
 	s.timeouts.observe(store, now-(p.deadline-p.slack), p.slack)
 	if !p.done {
 		p.err = context.DeadlineExceeded
@@ -185,7 +184,6 @@ func (s *Service) finish(sub *subscription, p *poll, now time.Duration) {
 	if p.err != nil {
 		s.cfg.Logger.Debug("failed to poll a store for watch events", zap.Stringer("store", store), zap.Error(p.err))
 	}
-	var newest mvcc.Revision
 	for i, g := range p.segments {
 		switch {
 		case g.upstream.poll != p: // its source was replaced meanwhile
@@ -199,16 +197,10 @@ func (s *Service) finish(sub *subscription, p *poll, now time.Duration) {
 			u := &p.updates[i]
 			g.upstream.filter.observe(u, p.unknownFilter)
 			s.apply(g, u, p.filters[i], now)
-			newest = max(newest, u.through)
 			sub.advanced = sub.advanced || u.through > u.after
-			sub.fed = sub.fed || len(u.events) > 0
 		}
 	}
 	p.updates = nil // segments may refer to p for long
-	if p.mode != lazyPoll {
-		// Quiet local regions must be resolved through what remote ones delivered (S4).
-		s.cfg.Order.WantRevision(newest)
-	}
 }
 
 func (s *Service) apply(g *segment, u *update, filter *watchsvc.Filter, now time.Duration) {

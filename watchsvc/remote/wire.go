@@ -27,7 +27,7 @@ const (
 // pollRequest asks for the events of some regions, each after its own cursor.
 type pollRequest struct {
 	wait    time.Duration
-	want    mvcc.Revision // the sender knows that this revision exists
+	want    mvcc.Revision // the newest that the sender knows
 	regions []cursor
 }
 

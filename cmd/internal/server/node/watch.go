@@ -24,7 +24,7 @@ func (n *Node) openWatches() {
 	n.watches = watchsvc.NewHub(watchsvc.Options{
 		History:   n.sources.History,
 		Current:   n.current,
-		Demand:    n.demandMark,
+		Confirm:   n.oracle.ConfirmRevision,
 		TakeWoken: n.oracle.Client.TakeWoken,
 
 		WindowBytes: int(n.memory.WatchWindow), TotalQueueBytes: int(n.memory.WatchQueues), WatchersMax: n.tuning.watchersMax,
@@ -39,18 +39,6 @@ func (n *Node) openWatches() {
 // after applying.
 func (n *Node) current() mvcc.Revision {
 	return max(n.oracle.Mark().Rev, n.router.Told())
-}
-
-// demandMark asks pd's stream for a mark as new as the newest item that any replica here has
-// applied, so that quiet regions become complete through it (S4). In single-group mode there is
-// one region, which is complete through what it has applied.
-func (n *Node) demandMark() {
-	if !n.oracle.MultiGroup() {
-		return
-	}
-	n.oracle.WantMark(n.host.NewestCut())
-	n.oracle.WantRevision(n.watches.Current()) // which includes what remote sources have reported
-	n.sources.OrderAdvanced()
 }
 
 // registerWatches serves the watches of stores that lack a replica.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/task"
-	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -59,13 +58,6 @@ func (o *Oracle) KnownLeader() raftid.StoreID {
 	}
 	leader, _ := o.Leader()
 	return leader
-}
-
-// WantRevision asks for a mark at or above a revision that a response has shown to exist.
-func (o *Oracle) WantRevision(rev mvcc.Revision) {
-	if mark := o.Mark(); rev > mark.Rev {
-		o.WantMark(mark.Cut + 1)
-	}
 }
 
 // AwaitCut waits until PD's stream has brought everything through a cut. On a node with a PD replica, the directory

@@ -36,17 +36,10 @@ func (s *store) openHub() {
 		TrackIdle: func(id pdpb.RegionID, applied uint64) bool { return s.client.TrackIdle(id, applied) },
 	})
 	s.hub = watchsvc.New(watchsvc.Options{
-		History:   s.sources.History,
-		Current:   env.Current,
-		TakeWoken: func() (mvcc.Revision, []uint64) { return s.client.TakeWoken() }, // the client starts later
-		Demand: func() {
-			var newest pdpb.Cut
-			for _, r := range s.host.All() {
-				newest = max(newest, r.Applied().Cut)
-			}
-			s.oracle.WantMark(newest)
-			env.WantRevision(s.hub.Current())
-		},
+		History:     s.sources.History,
+		Current:     env.Current,
+		TakeWoken:   func() (mvcc.Revision, []uint64) { return s.client.TakeWoken() }, // the client starts later
+		Confirm:     func(done func(mvcc.Revision)) { s.oracle.ConfirmRevision(done) },
 		WindowBytes: s.w.aim.window, QueueMax: 6, QueueBytesMax: 4 << 10, BatchRevisions: 5, BatchBytes: 2 << 10,
 		ScanRevisions: 25, ScanBytes: 4 << 10, WatchersMax: 1000, ProgressWait: 80 * time.Millisecond,
 		Now:     func() time.Time { return time.Unix(0, 0).Add(s.w.now) },
@@ -101,12 +94,6 @@ func (e watchEnv) Now() time.Duration {
 
 func (e watchEnv) directory() *order.Directory {
 	return cmp.Or(e.s.oracle.Directory(), &order.Directory{})
-}
-
-func (e watchEnv) WantRevision(rev mvcc.Revision) {
-	if mark := e.Mark(); rev > mark.Rev {
-		e.s.oracle.WantMark(mark.Cut + 1)
-	}
 }
 
 // Alive is always true without a failure detector; timeouts must then find the dead stores.
