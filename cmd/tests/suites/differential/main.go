@@ -136,7 +136,7 @@ func oneSession(ctx context.Context, setup Setup, seed uint64, n int) (stats Sta
 	}
 	defer func() { err = errors.Join(err, session.Close()) }()
 	gen := newGenerator(seed)
-	for range n {
+	for len(sequence) < n && ctx.Err() == nil {
 		r := gen.next()
 		if slices.Contains(setup.Without, r.Method) {
 			continue

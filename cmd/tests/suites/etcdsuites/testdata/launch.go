@@ -173,16 +173,18 @@ func (m *Member) Launch() error {
 			return err
 		}
 	}
-	// Clients and the bridge dial a name that the framework has chosen, so it becomes a link to the node's socket.
-	link, err := filepath.Abs(m.GRPCListener.Addr().String())
-	if err != nil {
+	// Clients, the bridge and readers of metrics dial names that the framework has chosen, so those become links.
+	grpcLink, grpcErr := filepath.Abs(m.GRPCListener.Addr().String())
+	httpLink, httpErr := filepath.Abs(m.ClientListeners[0].Addr().String())
+	if err := errors.Join(grpcErr, httpErr); err != nil {
 		return err
 	}
-	if err := errors.Join(os.Symlink(filepath.Join(p.node.Dir, socket), link), p.all.start(p.node)); err != nil {
+	target := filepath.Join(p.node.Dir, socket)
+	if err := errors.Join(os.Symlink(target, grpcLink), os.Symlink(target, httpLink), p.all.start(p.node)); err != nil {
 		return err
 	}
 	m.ServerClosers = []func(){sync.OnceFunc(func() {
-		if err := errors.Join(p.all.stop(p.node), os.Remove(link)); err != nil {
+		if err := errors.Join(p.all.stop(p.node), os.Remove(grpcLink), os.Remove(httpLink)); err != nil {
 			m.Logger.Panic("a server did not run until it was stopped", zap.Error(err))
 		}
 		m.Closed = true // skips the verification of etcd's files
