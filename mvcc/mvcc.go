@@ -109,6 +109,8 @@ type ScanOptions struct {
 	// Tombstones also passes on the deleted keys, for a caller that bounds its time or needs their revisions.
 	// Version.Tombstone tells them apart, whatever the other options.
 	Tombstones bool
+	// Backward passes on the keys in descending order. It implies NoMetadata.
+	Backward bool
 }
 
 // Lookup is the result for one of several keys.

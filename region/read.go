@@ -106,8 +106,15 @@ func (r *reader) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision, 
 	if len(req.Keys) > 0 {
 		return r.readKeys(req, rev, bytesMax)
 	}
+	span := req.Span
+	if req.Last {
+		var err error
+		if span.Start, err = startOfLast(state, span, rev, req.Limit); err != nil {
+			return nil, fmt.Errorf("region %d: scanning backward: %w", r.id, err)
+		}
+	}
 	s := &pageScan{req: req, bytesMax: bytesMax, keysMax: r.lim.ReadKeysMax}
-	if err := state.Scan(req.Span, rev, mvcc.ScanOptions{KeysOnly: req.KeysOnly || req.NoValues}, s.visit); err != nil {
+	if err := state.Scan(span, rev, mvcc.ScanOptions{KeysOnly: req.KeysOnly || req.NoValues}, s.visit); err != nil {
 		return nil, fmt.Errorf("region %d: scanning: %w", r.id, err)
 	}
 	resp := &s.resp
@@ -124,8 +131,27 @@ func (r *reader) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision, 
 			}
 			resp.Count += n
 		}
+		if !bytes.Equal(span.Start, req.Span.Start) {
+			n, err := state.Count(mvcc.Span{Start: req.Span.Start, End: span.Start})
+			if err != nil {
+				return nil, fmt.Errorf("region %d: counting: %w", r.id, err)
+			}
+			resp.Count += n
+		}
 	}
 	return resp, nil
+}
+
+// startOfLast returns the first of the last n keys of a span, or the span's start if it has fewer.
+func startOfLast(state keycount.Scanner, span mvcc.Span, rev mvcc.Revision, n int64) ([]byte, error) {
+	start := span.Start
+	err := state.Scan(span, rev, mvcc.ScanOptions{NoMetadata: true, Backward: true}, func(v *mvcc.Version) bool {
+		if n--; n == 0 {
+			start = bytes.Clone(v.Key)
+		}
+		return n > 0
+	})
+	return start, err
 }
 
 // pageScan builds the response to a scan.
@@ -146,7 +172,7 @@ func (s *pageScan) visit(v *mvcc.Version) bool {
 	match := !(req.MinMod != 0 && v.Mod < req.MinMod || req.MaxMod != 0 && v.Mod > req.MaxMod ||
 		req.MinCreate != 0 && v.Create < req.MinCreate || req.MaxCreate != 0 && v.Create > req.MaxCreate)
 	if match {
-		if req.Limit > 0 && int64(n) >= req.Limit {
+		if req.Limit > 0 && !req.Last && int64(n) >= req.Limit {
 			s.resp.LimitHit = true
 		} else if n > 0 && (s.size >= s.bytesMax || n >= s.keysMax) {
 			s.resp.More = true

@@ -11,6 +11,7 @@ import (
 
 	"braid/mvcc"
 	"braid/mvcc/etcdrule"
+	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router/budget"
 )
@@ -200,8 +201,13 @@ func (r *reader) readKeys(ctx context.Context, v view, noValues bool, keys [][]b
 		rest = rest[n:]
 	}
 	found := make([][]*mvccpb.KeyValue, len(groups))
+	if len(groups) > r.opts.CountWorkers { // fewer take one round trip anyway
+		if err := r.readRemoteGroups(ctx, v, noValues, regions, groups, found); err != nil {
+			return err
+		}
+	}
 	err := inParallel(ctx, r.opts.CountWorkers, len(groups), func(ctx context.Context, i int) (err error) {
-		found[i], err = r.readGroup(ctx, v, noValues, groups[i])
+		found[i], err = r.readGroup(ctx, v, noValues, groups[i], found[i])
 		return err
 	})
 	if err != nil {
@@ -218,6 +224,40 @@ func (r *reader) readKeys(ctx context.Context, v view, noValues bool, keys [][]b
 	return nil
 }
 
+// readRemoteGroups reads groups of keys with one call for each store. It leaves the keys that it has not read in groups.
+func (r *reader) readRemoteGroups(ctx context.Context, v view, noValues bool, directory []pdpb.Descriptor, groups [][][]byte, found [][]*mvccpb.KeyValue) error {
+	regions := make([]pdpb.Descriptor, len(groups))
+	for i, keys := range groups {
+		d, ok := find(directory, keys[0])
+		if !ok {
+			return nil // readGroup waits for the directory
+		}
+		regions[i] = *d
+	}
+	account, pageBytes := budget.From(ctx), r.pageShare(len(groups))
+	if !account.TryGrow(r.opts.PageBytes) {
+		return nil
+	}
+	pages := r.readRemote(ctx, regions, func(i int) *regionpb.ReadRequest { return keysRequest(&regions[i], v, noValues, groups[i], pageBytes) })
+	account.Shrink(r.opts.PageBytes)
+	var cost int64
+	for i, page := range pages {
+		if page != nil {
+			found[i], groups[i] = page.KVs, groups[i][page.KeysRead(groups[i]):]
+			cost += budget.Cost(page.KVs...)
+		}
+	}
+	return account.Grow(ctx, cost)
+}
+
+func keysRequest(d *pdpb.Descriptor, v view, noValues bool, keys [][]byte, pageBytes int64) *regionpb.ReadRequest {
+	last := keys[len(keys)-1]
+	return &regionpb.ReadRequest{
+		Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Keys: keys, NoValues: noValues, MaxBytes: pageBytes,
+		Span: mvcc.Span{Start: keys[0], End: append(append(make([]byte, 0, len(last)+1), last...), 0)},
+	}
+}
+
 // keysOf is how many of some ascending keys, of which the first is in the span, are in it.
 func keysOf(s mvcc.Span, keys [][]byte) int {
 	n := 1
@@ -227,9 +267,9 @@ func keysOf(s mvcc.Span, keys [][]byte) int {
 	return n
 }
 
-// readGroup reads keys that lie in one region, as far as is known: it looks for the region anew for
+// readGroup appends keys that lie in one region, as far as is known: it looks for the region anew for
 // every reply.
-func (r *reader) readGroup(ctx context.Context, v view, noValues bool, keys [][]byte) (out []*mvccpb.KeyValue, err error) {
+func (r *reader) readGroup(ctx context.Context, v view, noValues bool, keys [][]byte, out []*mvccpb.KeyValue) ([]*mvccpb.KeyValue, error) {
 	for b := r.backoff(); len(keys) > 0; {
 		kvs, rest, err := r.readKeysOnce(ctx, v, noValues, keys)
 		switch {
@@ -252,11 +292,7 @@ func (r *reader) readKeysOnce(ctx context.Context, v view, noValues bool, keys [
 		return nil, nil, ErrNoRegion
 	}
 	n := keysOf(d.Span, keys)
-	last := keys[n-1]
-	resp, err := r.readCharged(ctx, budget.From(ctx), d, &regionpb.ReadRequest{
-		Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Keys: keys[:n], NoValues: noValues, MaxBytes: r.opts.PageBytes,
-		Span: mvcc.Span{Start: keys[0], End: append(append(make([]byte, 0, len(last)+1), last...), 0)},
-	})
+	resp, err := r.readCharged(ctx, budget.From(ctx), d, keysRequest(d, v, noValues, keys[:n], r.opts.PageBytes))
 	if err != nil {
 		return nil, nil, raced(err)
 	}

@@ -73,11 +73,14 @@ func (r *reader) countLocked(ctx context.Context, p point, spans []mvcc.Span) ([
 	return counts, err
 }
 
+// deleteSelection always includes the leases, from which the keys are detached.
+func deleteSelection(values bool) selection { return selection{noValues: !values} }
+
 // deleteSpan deletes the keys of a range. keep, if not nil, gets each of them with its value.
 func (e *evaluation) deleteSpan(ctx context.Context, span mvcc.Span, keep func(*mvccpb.KeyValue) error) (deleted int64, err error) {
 	var unlisted *mvcc.Span
-	// Values are not needed without keep, but leases are. A scan for each gap is affordable, because the gap then closes.
-	err = e.each(ctx, selection{noValues: keep == nil}, span, e.cleared.gaps(span), func(kv *mvccpb.KeyValue) error {
+	// A scan for each gap is affordable, because the gap then closes.
+	err = e.each(ctx, deleteSelection(keep != nil), span, e.cleared.gaps(span), func(kv *mvccpb.KeyValue) error {
 		if unlisted == nil && e.r.opts.listFull(len(e.effects), e.bytes) {
 			markLong(ctx)
 			if unlisted = (&mvcc.Span{Start: kv.Key, End: span.End}); keep == nil {

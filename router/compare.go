@@ -10,9 +10,9 @@ import (
 )
 
 // compares evaluates a list of compares in a snapshot, of which some keys are there; all must hold.
-func (r *reader) compares(ctx context.Context, v view, a ahead, list []*pb.Compare) (bool, error) {
+func (r *reader) compares(ctx context.Context, v view, a ahead, first firstPages, list []*pb.Compare) (bool, error) {
 	for _, c := range list {
-		ok, err := r.compare(ctx, v, a, c)
+		ok, err := r.compare(ctx, v, a, first, c)
 		if !ok || err != nil {
 			return false, err
 		}
@@ -21,14 +21,15 @@ func (r *reader) compares(ctx context.Context, v view, a ahead, list []*pb.Compa
 }
 
 // compare evaluates one compare: every key of its range must satisfy it.
-func (r *reader) compare(ctx context.Context, v view, a ahead, c *pb.Compare) (bool, error) {
+func (r *reader) compare(ctx context.Context, v view, a ahead, first firstPages, c *pb.Compare) (bool, error) {
 	if kv, ok := a[string(c.Key)]; ok && len(c.RangeEnd) == 0 {
 		if kv == nil {
 			return etcdrule.HoldsWithoutKey(c), nil
 		}
 		return etcdrule.Holds(c, kv), nil
 	}
-	s := r.chargedScan(budget.From(ctx), v, selection{keysOnly: bareCompare(c)}, rangeSpan(c.Key, c.RangeEnd))
+	s := r.chargedScan(budget.From(ctx), v, compareSelection(c), rangeSpan(c.Key, c.RangeEnd))
+	s.ahead = first.take(v, s.sel, s.span)
 	found := false
 	for !s.done {
 		kvs, err := s.next(ctx, 0)
@@ -45,6 +46,8 @@ func (r *reader) compare(ctx context.Context, v view, a ahead, c *pb.Compare) (b
 	}
 	return found || etcdrule.HoldsWithoutKey(c), nil
 }
+
+func compareSelection(c *pb.Compare) selection { return selection{keysOnly: bareCompare(c)} }
 
 // bareCompare says whether a compare needs neither value nor lease.
 func bareCompare(c *pb.Compare) bool {

@@ -30,6 +30,7 @@ const (
 type counts struct {
 	left  *lru.Cache[countKey, int64]
 	tails *lru.Cache[countKey, []tail] // by end and revision; each in key order, and immutable
+	ends  *lru.Cache[countKey, rangeEnd]
 }
 
 // tail is the number of keys from a region's start to the end of a list.
@@ -39,10 +40,10 @@ type tail struct {
 }
 
 func newCounts() counts {
-	return counts{left: newCountCache[int64](), tails: newCountCache[[]tail]()}
+	return counts{left: newCountCache[int64](), tails: newCountCache[[]tail](), ends: newCountCache[rangeEnd]()}
 }
 
-func newCountCache[V int64 | []tail]() *lru.Cache[countKey, V] {
+func newCountCache[V int64 | []tail | rangeEnd]() *lru.Cache[countKey, V] {
 	cache, err := lru.New[countKey, V](countsMax)
 	if err != nil {
 		panic(fmt.Sprintf("router: a cache of %d counts: %v", countsMax, err))

@@ -24,7 +24,8 @@ type evaluation struct {
 	r *Router
 	p point
 
-	operands ahead // the single keys of the operations, as they were before
+	operands ahead      // the single keys of the operations, as they were before
+	first    firstPages // of the operations' ranges
 	resp     *pb.TxnResponse
 	effects  []regionpb.Effect           // in the order in which the transaction names them (R1)
 	changed  bool                        // there are some
@@ -95,7 +96,8 @@ func (r *Router) evaluateUnlocked(ctx context.Context, p point, req *pb.TxnReque
 	return e.fill(p.rev), nil
 }
 
-// readOperands reads the single keys of a path's operations, except those read with the compares.
+// readOperands reads the single keys of a path's operations, except those read with the compares, and the first pages
+// of their ranges.
 func (e *evaluation) readOperands(ctx context.Context, way *path) (err error) {
 	var w wanted
 	w.operands(way)
@@ -104,13 +106,18 @@ func (e *evaluation) readOperands(ctx context.Context, way *path) (err error) {
 	} else {
 		maps.Copy(e.operands, way.got)
 	}
+	if err == nil && way.scanCount() > 1 {
+		planner := scanPlanner{p: e.p, limit: e.readLimit()}
+		planner.add(way)
+		e.first = e.r.reader.readFirstPages(ctx, planner.scans)
+	}
 	return err
 }
 
 // evaluateAhead runs a transaction for which heads suffice, and which has them all, without reading.
 func (r *Router) evaluateAhead(ctx context.Context, heads ahead, req *pb.TxnRequest) (*evaluation, error) {
 	e := &evaluation{r: r, operands: heads, own: map[string]*mvccpb.KeyValue{}}
-	way, err := r.follow(ctx, e.p, heads, req)
+	way, err := r.follow(ctx, e.p, heads, nil, req)
 	if err != nil {
 		return nil, err
 	}
@@ -335,6 +342,9 @@ func (e *evaluation) deleteRange(ctx context.Context, req *pb.DeleteRangeRequest
 	return resp, nil
 }
 
+// readLimit bounds a read of each. One key more than is listed shows that a deletion is a bulk one.
+func (e *evaluation) readLimit() int64 { return int64(e.r.opts.BulkKeys) + 1 }
+
 // each calls fn with the keys of a span as the transaction sees them, in order. fn may write what it
 // was called with. scans are ascending parts of span that include everything not cleared.
 func (e *evaluation) each(ctx context.Context, sel selection, span mvcc.Span, scans []mvcc.Span, fn func(*mvccpb.KeyValue) error) error {
@@ -353,8 +363,9 @@ func (e *evaluation) each(ctx context.Context, sel selection, span mvcc.Span, sc
 	}
 	for _, part := range scans {
 		s := e.r.reader.chargedScan(budget.From(ctx), e.p.view(e.p.rev), sel, part)
+		s.ahead = e.first.take(s.v, sel, part)
 		for s.skip(&e.cleared); !s.done; s.skip(&e.cleared) {
-			kvs, err := s.next(ctx, int64(e.r.opts.BulkKeys)+1)
+			kvs, err := s.next(ctx, e.readLimit())
 			if err != nil {
 				return err
 			}
@@ -385,7 +396,7 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 		}
 		resp := e.operands.get(req, rev)
 		if resp == nil {
-			if resp, err = e.r.reader.rangeAt(ctx, req, rangeSpan(req.Key, req.RangeEnd), e.p, rev); err != nil {
+			if resp, err = e.r.reader.rangeAt(ctx, req, span, e.p, rev, e.first); err != nil {
 				return nil, err
 			}
 		}
@@ -394,11 +405,11 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 	}
 	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{}}
 	e.stamp(&resp.Header.Revision)
-	sel := selectionOf(req)
+	sel := ownRangeSelection(req)
 	limited := req.Limit > 0 && etcdrule.OrderOf(req).Natural() && !etcdrule.HasRevisionFilters(req)
 	var kvs []*mvccpb.KeyValue
 	// One scan, because the span may have as many gaps as the transaction has deletions.
-	err := e.each(ctx, selection{keysOnly: req.CountOnly, noValues: sel.noValues}, span, []mvcc.Span{span}, func(kv *mvccpb.KeyValue) error {
+	err := e.each(ctx, sel, span, []mvcc.Span{span}, func(kv *mvccpb.KeyValue) error {
 		resp.Count++
 		if req.CountOnly || limited && int64(len(kvs)) > req.Limit {
 			return nil
@@ -415,6 +426,11 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 	}
 	e.late = append(e.late, ownRange{resp, req, kvs})
 	return resp, nil
+}
+
+// ownRangeSelection is for a range that meets the transaction's writes. Its filters wait for the revision.
+func ownRangeSelection(req *pb.RangeRequest) selection {
+	return selection{keysOnly: req.CountOnly, noValues: etcdrule.NeedsNoValues(req)}
 }
 
 // fill completes the answer of a transaction that was committed at rev, or, having no effects,
@@ -442,10 +458,7 @@ func (l *ownRange) finish() {
 	if etcdrule.HasRevisionFilters(req) {
 		kvs = slices.DeleteFunc(kvs, func(kv *mvccpb.KeyValue) bool { return !etcdrule.Passes(req, kv.ModRevision, kv.CreateRevision) })
 	}
-	c := collector{order: etcdrule.OrderOf(req)}
-	if req.Limit > 0 && req.Limit < math.MaxInt64 {
-		c.limit = req.Limit
-	}
+	c := collector{order: etcdrule.OrderOf(req), limit: limitOf(req)}
 	c.add(kvs)
 	l.resp.Kvs, l.resp.More = c.result()
 	if req.KeysOnly {

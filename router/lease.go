@@ -168,7 +168,7 @@ func (r *Router) Leases(ctx context.Context) ([]regionpb.Lease, mvcc.Revision, e
 		list, err = r.leaseReads.lists.Do(ctx, struct{}{}, []point{p}, func(ctx context.Context, points []point) ([]regionpb.Lease, error) {
 			// Records have no history, so the newest point serves them all.
 			newest := slices.MaxFunc(points, func(a, b point) int { return cmp.Compare(a.cut, b.cut) })
-			return r.reader.leasesIn(ctx, newest, mvcc.Span{})
+			return r.reader.allLeases(ctx, newest)
 		})
 		rev = p.rev
 		return err

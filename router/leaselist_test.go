@@ -36,6 +36,10 @@ func (c *listedCluster) Read(_ context.Context, _ pdpb.Descriptor, req *regionpb
 	return &regionpb.ReadResponse{KVs: []*mvccpb.KeyValue{kv}}, nil
 }
 
+func (c *listedCluster) ReadRemote(_ context.Context, regions []pdpb.Descriptor, _ func(int) *regionpb.ReadRequest) []*regionpb.ReadResponse {
+	return make([]*regionpb.ReadResponse, len(regions))
+}
+
 func TestListsOfLeasesShareTheirReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients = 16

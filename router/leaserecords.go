@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -29,6 +30,30 @@ func (r *reader) leasesIn(ctx context.Context, p point, span mvcc.Span) ([]regio
 			}
 			list = append(list, l)
 		}
+	}
+	return list, nil
+}
+
+// allLeases reads the records of all leases. It skips the regions that cannot hold any, which are most regions of a
+// cluster whose keys share a prefix.
+func (r *reader) allLeases(ctx context.Context, p point) (list []regionpb.Lease, err error) {
+	var spans []mvcc.Span
+	regions := r.directory.Regions()
+	if len(regions) == 0 {
+		return r.leasesIn(ctx, p, mvcc.Span{}) // which waits for the directory
+	}
+	for i := range regions {
+		if regionpb.HasLeasePlace(regions[i].Span) {
+			spans = append(spans, regions[i].Span)
+		}
+	}
+	var invalid error
+	err = r.scanSpans(ctx, p.view(p.rev), selection{leases: true}, spans, func(kv *mvccpb.KeyValue) {
+		l, err := leaseOf(kv)
+		list, invalid = append(list, l), cmp.Or(invalid, err)
+	})
+	if err = cmp.Or(err, invalid); err != nil {
+		return nil, err
 	}
 	return list, nil
 }

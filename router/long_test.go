@@ -74,7 +74,7 @@ func (s *countingStores) Read(ctx context.Context, _ pdpb.Descriptor, req *regio
 }
 
 // ReadRemote leaves all regions to Read.
-func (s *countingStores) ReadRemote(_ context.Context, regions []pdpb.Descriptor, _ func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
+func (s *countingStores) ReadRemote(_ context.Context, regions []pdpb.Descriptor, _ func(int) *regionpb.ReadRequest) []*regionpb.ReadResponse {
 	return make([]*regionpb.ReadResponse, len(regions))
 }
 

@@ -73,6 +73,9 @@ func (g *generator) rangeRequest() *pb.RangeRequest {
 		r.SortOrder = pb.RangeRequest_SortOrder(g.IntN(3))
 		r.SortTarget = pb.RangeRequest_SortTarget(g.IntN(5))
 	}
+	if g.one(8) {
+		r.Limit, r.SortOrder, r.SortTarget = 1+g.Int64N(8), pb.RangeRequest_DESCEND, pb.RangeRequest_KEY
+	}
 	for _, f := range []*int64{&r.MinModRevision, &r.MaxModRevision, &r.MinCreateRevision, &r.MaxCreateRevision} {
 		if g.one(8) {
 			*f = g.Int64N(g.rev+2) - 1
@@ -293,7 +296,7 @@ func TestRegionsDoNotMatter(t *testing.T) {
 			for i, n := range []int{1, 3, 17, 3} {
 				s := routertest.New(splits(n)...)
 				if i > 0 {
-					s.ReplyBytesMax = 40
+					s.ReplyBytesMax, s.IgnoresLast = 40, i == 3
 					hashes := 0 // refused in a row; a hash is not tried for ever
 					s.Fail = func(op string) error {
 						if faults.IntN(10) > 0 {
@@ -353,6 +356,7 @@ func TestRangeIsTheModels(t *testing.T) {
 			s = routertest.New(splits(20)...)
 			r = router.New(s, &remoteStores{Store: s}, router.Options{PageBytes: 100 * int64(seed)})
 		}
+		s.IgnoresLast = seed%4 >= 2
 		for range 120 {
 			if _, err := r.Put(t.Context(), &pb.PutRequest{Key: key(g.IntN(60)), Value: g.value()}); err != nil {
 				t.Fatal(err)

@@ -25,7 +25,7 @@ func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResp
 			if err != nil {
 				return err
 			}
-			resp, err = budget.Build(ctx, budget.From(ctx), func() (*pb.RangeResponse, error) { return r.reader.rangeAt(ctx, req, span, p, rev) })
+			resp, err = budget.Build(ctx, budget.From(ctx), func() (*pb.RangeResponse, error) { return r.reader.rangeAt(ctx, req, span, p, rev, nil) })
 			return err
 		})
 		if err != nil {
@@ -45,45 +45,71 @@ func selectionOf(req *pb.RangeRequest) selection {
 	}
 }
 
+// limitOf returns the limit of a range, or 0.
+func limitOf(req *pb.RangeRequest) int64 {
+	if req.Limit > 0 && req.Limit < math.MaxInt64 {
+		return req.Limit
+	}
+	return 0
+}
+
+// rangeScan returns what a range selects, and after how many keys its scan can stop, or 0.
+func rangeScan(req *pb.RangeRequest, span mvcc.Span) (sel selection, stop int64) {
+	if req.CountOnly {
+		return selection{countOnly: true, wantCount: true}, 0
+	}
+	sel = selectionOf(req)
+	limit, filtered := limitOf(req), etcdrule.HasRevisionFilters(req)
+	// Where nothing is left out, what was read is the count.
+	sel.wantCount = limit > 0 || filtered
+	switch _, single := span.Single(); {
+	case limit == 0:
+	case etcdrule.OrderOf(req).Natural():
+		stop = limit + 1 // one key beyond the limit shows that there is more
+	case req.SortTarget == pb.RangeRequest_KEY && !filtered && !single:
+		sel.last = limit
+	}
+	return sel, stop
+}
+
 // rangeAt evaluates a range that has passed the checks of its revision.
-func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Span, p point, rev mvcc.Revision) (*pb.RangeResponse, error) {
+func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Span, p point, rev mvcc.Revision, first firstPages) (*pb.RangeResponse, error) {
 	resp := newRangeResponse(p.rev)
 	v := p.view(rev)
+	sel, stop := rangeScan(req, span)
+	pages := first.take(v, sel, span)
+	var err error
 	if req.CountOnly {
-		var err error
-		resp.Count, err = r.count(ctx, v, span)
+		var counted bool
+		if resp.Count, counted = pages.count(span); !counted {
+			resp.Count, err = r.count(ctx, v, span)
+		}
 		return resp, err
 	}
-	sel := selectionOf(req)
-	c := collector{order: etcdrule.OrderOf(req)}
-	limited := req.Limit > 0 && req.Limit < math.MaxInt64
-	if limited {
-		c.limit = req.Limit
-	}
-	// Where nothing is left out, what was read is the count.
-	sel.wantCount = limited || etcdrule.HasRevisionFilters(req)
-	// The limit ends the walk only if the keys need no sorting.
-	early := limited && c.order.Natural()
+	c := collector{order: etcdrule.OrderOf(req), limit: limitOf(req)}
 	// A serializable read may be of a state that is not quite that of its revision.
-	paged := early && !etcdrule.HasRevisionFilters(req) && !req.Serializable
+	paged := stop > 0 && !etcdrule.HasRevisionFilters(req) && !req.Serializable
 	counted, countRest := false, r.count
 	if paged {
 		countRest = r.countTail
 		resp.Count, counted = r.counts.get(span, rev)
-		if counted {
-			sel.wantCount = false
+	} else if sel.last > 0 && pages.regions == nil {
+		var end rangeEnd
+		if end, counted, err = r.findEnd(ctx, v, span, sel.last, p.cut != 0); err != nil {
+			return nil, err
+		} else if counted {
+			resp.Count, span = end.keys, end.span
 		}
 	}
+	sel.wantCount = sel.wantCount && !counted
 	s := r.chargedScan(budget.From(ctx), v, sel, span)
-	s.sharesGets = true
+	s.ahead, s.sharesGets = pages, true
 	for !s.done {
-		var stop int64 // at most so many more keys; one beyond the limit shows that there is more
-		if early {
-			if stop = req.Limit + 1 - int64(len(c.kvs)); stop <= 0 {
-				break
-			}
+		left := max(stop-int64(len(c.kvs)), 0)
+		if stop > 0 && left == 0 {
+			break
 		}
-		kvs, err := s.next(ctx, stop)
+		kvs, err := s.next(ctx, left)
 		if err != nil {
 			s.keepOnly(nil) // the read may start over
 			return nil, err
@@ -93,7 +119,6 @@ func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 			s.keepOnly(c.kvs)
 		}
 	}
-	var err error
 	switch {
 	case counted:
 	case sel.wantCount:
@@ -104,6 +129,7 @@ func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 		resp.Count = c.seen
 	}
 	resp.Kvs, resp.More = c.result()
+	resp.More = resp.More || sel.last > 0 && resp.Count > sel.last
 	if n := len(resp.Kvs); paged && resp.More {
 		last := resp.Kvs[n-1].Key
 		rest := mvcc.Span{Start: append(append(make([]byte, 0, len(last)+1), last...), 0), End: span.End}

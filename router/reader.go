@@ -85,7 +85,7 @@ func (r *reader) visitRemote(ctx context.Context, spans []mvcc.Span, v view) map
 			}
 		}
 	}
-	request := func(d *pdpb.Descriptor) *regionpb.ReadRequest { return touchRequest(d, d.Span.Start, v) }
+	request := func(i int) *regionpb.ReadRequest { return touchRequest(&regions[i], regions[i].Span.Start, v) }
 	for i, resp := range r.replicas.ReadRemote(ctx, regions, request) {
 		visited[epochOf(&regions[i])] = resp
 	}

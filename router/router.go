@@ -116,8 +116,9 @@ type Replicas interface {
 	// Read reads on the nearest replica, local ones first.
 	Read(ctx context.Context, region pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error)
 	// ReadRemote reads many remote regions with one call per store, and returns a response for each. It is nil if the
-	// region is local, or was not read for any reason; Read then gives the response or the error.
-	ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse
+	// region is local, or was not read for any reason; Read then gives the response or the error. A region may be
+	// listed several times.
+	ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(i int) *regionpb.ReadRequest) []*regionpb.ReadResponse
 	// Hash opens streams that together give the hash records of all the regions, each record
 	// once, each stream in order of (revision, sub). How many streams is the callee's choice: one
 	// for everything that is local, say, and one for each remote store.

@@ -2,6 +2,7 @@ package router
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 
@@ -29,12 +30,15 @@ type selection struct {
 	wantCount                            bool  // also count keys, filters and limit ignored
 	leases                               bool  // records of leases instead of keys
 	lease                                int64 // keys attached to this lease, if not 0
+	countOnly                            bool  // only for firstPages
+	// last, if not 0, says that only so many keys at the end of the span are needed. The scan may return more.
+	last int64
 }
 
 func (sel selection) request(d *pdpb.Descriptor, v view, span mvcc.Span, limit, pageBytes int64) *regionpb.ReadRequest {
 	return &regionpb.ReadRequest{
-		Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Span: span,
-		Limit: limit, KeysOnly: sel.keysOnly, WantCount: sel.wantCount, MaxBytes: pageBytes,
+		Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Span: span, CountOnly: sel.countOnly, Last: sel.last > 0,
+		Limit: cmp.Or(sel.last, limit), KeysOnly: sel.keysOnly, WantCount: sel.wantCount, MaxBytes: pageBytes,
 		MinMod: sel.minMod, MaxMod: sel.maxMod, MinCreate: sel.minCreate, MaxCreate: sel.maxCreate,
 		NoValues: sel.noValues, Leases: sel.leases, Lease: sel.lease,
 	}
@@ -106,10 +110,10 @@ func (s *scan) step(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error
 	} else if err := s.account.Grow(ctx, budget.Cost(resp.KVs...)); err != nil {
 		return nil, err
 	}
-	s.charged += budget.Cost(resp.KVs...)
-	if s.ahead.streak++; resp.More || resp.LimitHit {
-		s.ahead.streak = 0
-	}
+	cost := budget.Cost(resp.KVs...)
+	s.charged += cost
+	s.ahead.observe(cost, !resp.More && !resp.LimitHit)
+	s.sel.last = 0 // the rest is needed, or the replica does not know the option and would take it for a limit again
 	if wantCount {
 		s.count += resp.Count
 		s.counted, s.anyCount = clip.End, true
@@ -165,6 +169,9 @@ func (s *scan) total(ctx context.Context, countRest func(context.Context, view, 
 	if rest.Empty() {
 		return s.count, nil
 	}
+	if n, ok := s.ahead.count(rest); ok {
+		return s.count + n, nil
+	}
 	n, err := countRest(ctx, s.v, rest)
 	return s.count + n, err
 }
@@ -200,7 +207,7 @@ func (r *reader) count(ctx context.Context, v view, span mvcc.Span) (int64, erro
 
 // countEach returns the number of keys of a span in each of some regions, even if they have split or merged since.
 func (r *reader) countEach(ctx context.Context, v view, span mvcc.Span, regions []pdpb.Descriptor) ([]int64, error) {
-	remote := r.readRemote(ctx, regions, func(d *pdpb.Descriptor) *regionpb.ReadRequest { return countRequest(d, v, span) })
+	remote := r.readRemote(ctx, regions, func(i int) *regionpb.ReadRequest { return countRequest(&regions[i], v, span) })
 	each := make([]int64, len(regions))
 	err := inParallel(ctx, r.opts.CountWorkers, len(regions), func(ctx context.Context, i int) (err error) {
 		if resp := remote[i]; resp != nil && !resp.More {

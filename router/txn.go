@@ -131,12 +131,13 @@ func (r *Router) decide(ctx context.Context, p point, w wanted, req *pb.TxnReque
 	if err != nil {
 		return nil, nil, err
 	}
-	way, err := r.follow(ctx, p, a, req)
+	first := r.reader.readFirstPages(ctx, appendCompareScans(nil, p.view(p.rev), req))
+	way, err := r.follow(ctx, p, a, first, req)
 	return way, a, err
 }
 
-func (r *Router) follow(ctx context.Context, p point, a ahead, req *pb.TxnRequest) (*path, error) {
-	ok, err := r.reader.compares(ctx, p.view(p.rev), a, req.Compare)
+func (r *Router) follow(ctx context.Context, p point, a ahead, first firstPages, req *pb.TxnRequest) (*path, error) {
+	ok, err := r.reader.compares(ctx, p.view(p.rev), a, first, req.Compare)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +147,7 @@ func (r *Router) follow(ctx context.Context, p point, a ahead, req *pb.TxnReques
 	}
 	for _, op := range way.ops {
 		if o, is := op.Request.(*pb.RequestOp_RequestTxn); is {
-			n, err := r.follow(ctx, p, a, o.RequestTxn)
+			n, err := r.follow(ctx, p, a, first, o.RequestTxn)
 			if err != nil {
 				return nil, err
 			}

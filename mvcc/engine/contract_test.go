@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"math/bits"
 	"slices"
 	"testing"
 
@@ -51,6 +52,41 @@ func TestReaderContract(t *testing.T) {
 	}
 }
 
+// A backward scan steps over few versions of a key, and seeks past many.
+func TestBackwardScanOfManyVersions(t *testing.T) {
+	for _, old := range []bool{false, true} {
+		e, model := openMem(t, vfs.NewMem()), mvccmem.New()
+		const last = 200
+		for rev := mvcc.Revision(2); rev <= last; rev++ {
+			v := mvcc.Version{Key: []byte{'a' + byte(bits.TrailingZeros(uint(rev)))}, Mod: rev}
+			if rev%3 != 0 {
+				v.Create, v.Version, v.Value = rev, 1, []byte("v")
+			}
+			for _, s := range []mvcc.Store{writerOf(e, old), model} {
+				b := s.NewBatch()
+				succeed(t, b.Put(&v), b.Commit(), b.Close())
+			}
+			if rev == last/2 {
+				succeeds(t, e.Flush())
+			}
+		}
+		opts := mvcc.ScanOptions{NoMetadata: true, Backward: true, Tombstones: true}
+		scan := func(r mvcc.Reader, at mvcc.Revision) (list []string) {
+			succeeds(t, r.Scan(mvcc.Span{}, at, opts, func(v *mvcc.Version) bool {
+				list = append(list, promised(*v, opts))
+				return true
+			}))
+			return list
+		}
+		for at := mvcc.Revision(1); at <= last; at++ {
+			if got, want := scan(e, at), scan(model, at); !slices.Equal(got, want) {
+				t.Fatalf("at %d: got %q, want %q", at, got, want)
+			}
+		}
+		succeeds(t, e.Close())
+	}
+}
+
 func checkReaderContract(t *testing.T, r mvcc.Reader) {
 	bounds := [][]byte{nil, []byte("a"), []byte("a\x00"), []byte("k"), []byte("k\x00"), []byte("k\x00\x00"), []byte("z"), []byte("z\x00")}
 	if testing.Short() {
@@ -95,13 +131,16 @@ func promised(v mvcc.Version, opts mvcc.ScanOptions) string {
 }
 
 func checkScans(t *testing.T, r mvcc.Reader, span mvcc.Span, at mvcc.Revision, heads []mvcc.Version) {
-	for _, opts := range []mvcc.ScanOptions{{}, {KeysOnly: true}, {LeasesOnly: true}, {NoMetadata: true}} {
+	for _, opts := range []mvcc.ScanOptions{{}, {KeysOnly: true}, {LeasesOnly: true}, {NoMetadata: true}, {NoMetadata: true, Backward: true}} {
 		for _, opts.Tombstones = range []bool{false, true} {
 			var want []string
 			for _, v := range heads {
 				if opts.Tombstones || !v.Tombstone() {
 					want = append(want, promised(v, opts))
 				}
+			}
+			if opts.Backward {
+				slices.Reverse(want)
 			}
 			for _, limit := range []int{1, len(contractHistory)} {
 				var got []string

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -232,6 +233,9 @@ func (r reader) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn
 	if key, ok := span.Single(); ok {
 		return r.scanOne(key, at, opts, fn)
 	}
+	if opts.Backward {
+		return r.scanBackward(span, at, opts.Tombstones, fn)
+	}
 	b := getBuf()
 	defer b.release()
 	it, err := r.spanIter(b, span)
@@ -262,6 +266,62 @@ func (r reader) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn
 		return fmt.Errorf("engine: scan %v: %w", span, err)
 	}
 	return nil
+}
+
+// scanBackward is Scan in descending order.
+func (r reader) scanBackward(span mvcc.Span, at mvcc.Revision, tombstones bool, fn func(v *mvcc.Version) bool) error {
+	b := getBuf()
+	defer b.release()
+	it, err := r.spanIter(b, span)
+	if err != nil {
+		return err
+	}
+	var v mvcc.Version
+	for it.Last(); it.Valid(); {
+		var found bool
+		if found, err = stepBack(it, b, at, &v); err != nil || found && (tombstones || !v.Tombstone()) && !fn(&v) {
+			break
+		}
+	}
+	r.noteWaste(it, b.lower, b.upper)
+	if err = r.finish(it, err); err != nil {
+		return fmt.Errorf("engine: backward scan %v: %w", span, err)
+	}
+	return nil
+}
+
+// stepBack moves an iterator from the oldest version of a key to that of the key before. If the key has a version at the
+// revision, v gets its Key and Mod, and whether it is a tombstone.
+func stepBack(it *pebble.Iterator, b *readBuf, at mvcc.Revision, v *mvcc.Version) (found bool, err error) {
+	b.prefix = append(b.prefix[:0], it.Key()[:splitKey(it.Key())]...)
+	live := false
+	take := func() {
+		if err == nil && it.Valid() && hasPrefix(it.Key(), b.prefix) && keyRevision(it.Key()) <= at {
+			found, b.seek = true, append(b.seek[:0], it.Key()...)
+			live, err = alive(it)
+		}
+	}
+	for steps := 0; it.Valid() && hasPrefix(it.Key(), b.prefix); steps++ {
+		if steps == nextsBeforeSeek {
+			it.SeekGE(appendSeekSuffix(bytes.Clone(b.prefix), at))
+			take()
+			if err = cmp.Or(err, it.Error()); err == nil { // a seek would clear the iterator's error
+				it.SeekLT(b.prefix)
+			}
+			break
+		}
+		take()
+		it.Prev()
+	}
+	if err = cmp.Or(err, it.Error()); err != nil || !found {
+		return false, err
+	}
+	*v = mvcc.Version{}
+	if live {
+		v.Version = 1
+	}
+	v.Key, v.Mod, b.unescaped, err = decodeVersionKey(b.seek, b.unescaped)
+	return err == nil, err
 }
 
 // keySuffices reports whether the iterator is on a live version in format 2 whose value a scan need not fetch.

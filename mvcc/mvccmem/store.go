@@ -236,6 +236,9 @@ func (s *Store) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn
 		return true
 	})
 	s.mu.RUnlock()
+	if opts.Backward {
+		slices.Reverse(found)
+	}
 	for _, v := range found {
 		c := *v
 		if opts.KeysOnly {

@@ -14,6 +14,11 @@ import (
 // checkScan compares the first keys of a scan with the store's, and returns how many keys it visited.
 func (r *replica) checkScan(span mvcc.Span, rev mvcc.Revision, limit int) int64 {
 	r.t.Helper()
+	return r.checkScanWith(mvcc.ScanOptions{}, span, rev, limit)
+}
+
+func (r *replica) checkScanWith(opts mvcc.ScanOptions, span mvcc.Span, rev mvcc.Revision, limit int) int64 {
+	r.t.Helper()
 	collect := func(into *[]string) func(*mvcc.Version) bool {
 		return func(v *mvcc.Version) bool {
 			*into = append(*into, string(v.Key))
@@ -23,7 +28,7 @@ func (r *replica) checkScan(span mvcc.Span, rev mvcc.Revision, limit int) int64 
 	var got, want []string
 	before := r.scanned.Load()
 	s := Scanner{Index: r.index, State: r, Resolved: r.rev, Floor: func() mvcc.Revision { return r.floor }}
-	err := errors.Join(s.Scan(span, rev, mvcc.ScanOptions{}, collect(&got)), r.Store.Scan(span, rev, mvcc.ScanOptions{}, collect(&want)))
+	err := errors.Join(s.Scan(span, rev, opts, collect(&got)), r.Store.Scan(span, rev, opts, collect(&want)))
 	if err != nil || rev >= r.floor && !slices.Equal(got, want) {
 		r.t.Fatalf("%v at revision %d of %d: got %q, %v, want %q", span, rev, r.rev, got, err, want)
 	}
@@ -58,6 +63,18 @@ func TestQueuesDoNotPayForFinishedJobs(t *testing.T) {
 			}
 			r.toggle(r.index, key(q*jobs+job))
 		}
+	}
+}
+
+func TestStacksDoNotPayForFinishedJobs(t *testing.T) {
+	const jobs, chunkKeys = 400, 16
+	r := newReplica(t, NewCache(Options{Bytes: 1 << 20, ChunkKeys: chunkKeys}))
+	r.toggle(r.index, keys(0, jobs)...)
+	for job := jobs - 1; job >= 0; job-- {
+		if visited := r.checkScanWith(mvcc.ScanOptions{Backward: true}, mvcc.Span{}, r.rev, 1); visited > 2*chunkKeys {
+			t.Fatalf("with %d jobs left, a read visited %d keys", job, visited)
+		}
+		r.toggle(r.index, key(job))
 	}
 }
 
@@ -103,7 +120,7 @@ func TestGapsInRandomHistories(t *testing.T) {
 				case n == 143: // more creations than the index remembers
 					r.toggle(r.index, keys(space, space+creationsMax)...)
 				default:
-					r.checkScan(mvcc.Span{Start: key(i / 2), End: key(space - rng.IntN(20))}, max(1, r.rev-mvcc.Revision(rng.IntN(1<<rng.IntN(6)))), 1+rng.IntN(5))
+					r.checkScanWith(mvcc.ScanOptions{Backward: n%2 == 0}, mvcc.Span{Start: key(i / 2), End: key(space - rng.IntN(20))}, max(1, r.rev-mvcc.Revision(rng.IntN(1<<rng.IntN(6)))), 1+rng.IntN(5))
 				}
 			}
 			nested := false

@@ -35,7 +35,7 @@ func (s Scanner) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, f
 		return ErrAbandoned
 	}
 	s.Resolved = min(s.Resolved, at)
-	g := &gapScan{Scanner: s, set: set, at: at, tombstones: opts.Tombstones, fn: fn, limits: gapLimitsOf(s.Index.cache.opts)}
+	g := &gapScan{Scanner: s, set: set, at: at, tombstones: opts.Tombstones, backward: opts.Backward, fn: fn, limits: gapLimitsOf(s.Index.cache.opts)}
 	opts.Tombstones = true
 	for !span.Empty() {
 		g.resume = nil
@@ -45,7 +45,11 @@ func (s Scanner) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, f
 		if g.resume == nil {
 			break
 		}
-		span.Start = g.resume
+		if opts.Backward {
+			span.End = g.resume
+		} else {
+			span.Start = g.resume
+		}
 	}
 	g.endRun()
 	return g.err
@@ -95,6 +99,7 @@ type gapScan struct {
 	limits     gapLimits
 	at         mvcc.Revision
 	tombstones bool
+	backward   bool
 	fn         func(v *mvcc.Version) bool
 
 	run     gap   // the current run of deleted keys, in buffers that are reused
@@ -126,11 +131,15 @@ func (g *gapScan) visit(v *mvcc.Version) bool {
 		g.run.recent = recent
 	}
 	if g.visited == 0 {
-		g.run.Start = append(g.run.Start[:0], v.Key...)
 		g.run.since = 0
 	}
+	if g.visited == 0 || g.backward {
+		g.run.Start = append(g.run.Start[:0], v.Key...)
+	}
+	if g.visited == 0 || !g.backward {
+		g.run.End = append(append(g.run.End[:0], v.Key...), 0)
+	}
 	g.visited++
-	g.run.End = append(append(g.run.End[:0], v.Key...), 0)
 	g.run.since = max(g.run.since, v.Mod)
 	if g.visited%g.limits.seekAfter == 0 {
 		g.skipGapAt(v.Key)
@@ -153,8 +162,11 @@ func (g *gapScan) skipGapAt(key []byte) {
 	if known.recent && g.isRecent(known.since) && !g.run.recent {
 		return // the run takes these keys over instead, and stays old
 	}
-	g.resume = known.End
-	g.run.End = append(g.run.End[:0], known.End...)
+	if g.backward {
+		g.resume, g.run.Start = known.Start, append(g.run.Start[:0], known.Start...)
+	} else {
+		g.resume, g.run.End = known.End, append(g.run.End[:0], known.End...)
+	}
 	g.run.since = max(g.run.since, known.since)
 }
 

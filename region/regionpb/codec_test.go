@@ -265,7 +265,7 @@ func TestRPCRoundTrip(t *testing.T) {
 		}
 	}
 
-	for _, r := range []*ReadRequest{{Region: 9, Cut: 4, Lease: -8, Leases: true, NoValues: true}, {Region: 9, CountOnly: true, WantKeyBytes: true}, {Region: 9, CountOnly: true, WantScan: true}, {Region: 9, Keys: [][]byte{[]byte("a"), []byte("a")}, Gets: true}, {Region: 9, Leases: true, Of: []int64{7, -1, 1 << 40}}} {
+	for _, r := range []*ReadRequest{{Region: 9, Cut: 4, Lease: -8, Leases: true, NoValues: true}, {Region: 9, CountOnly: true, WantKeyBytes: true}, {Region: 9, CountOnly: true, WantScan: true}, {Region: 9, Limit: 1, Last: true}, {Region: 9, Keys: [][]byte{[]byte("a"), []byte("a")}, Gets: true}, {Region: 9, Leases: true, Of: []int64{7, -1, 1 << 40}}} {
 		if gr, err := DecodeReadRequest(AppendReadRequest(nil, r)); err != nil || !reflect.DeepEqual(gr, r) {
 			t.Fatalf("%+v came back as %+v, %v", r, gr, err)
 		}

@@ -82,6 +82,16 @@ func LeasePlace(id int64) []byte {
 	return binary.BigEndian.AppendUint64(nil, x^x>>31)
 }
 
+// HasLeasePlace reports whether a span contains a LeasePlace, which can be any key of eight bytes.
+func HasLeasePlace(span mvcc.Span) bool {
+	var first [8]byte
+	if copy(first[:], span.Start) < len(span.Start) {
+		next := binary.BigEndian.Uint64(first[:]) + 1 // 0 after the last place, and then below the span
+		binary.BigEndian.PutUint64(first[:], next)
+	}
+	return span.Contains(first[:])
+}
+
 // LeaseKey names a lease's record.
 func LeaseKey(id int64) mvcc.RecordKey {
 	return mvcc.RecordKey{Kind: mvcc.RecordLease, At: LeasePlace(id), ID: id}

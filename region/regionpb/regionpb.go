@@ -197,7 +197,10 @@ type ReadRequest struct {
 	// ends once the disk has been slow.
 	Gets bool
 	// Limit bounds the keys returned after the filters; 0 is no limit.
-	Limit     int64
+	Limit int64
+	// Last changes the meaning of Limit: the response is not cut, but may leave out all keys before the last Limit of
+	// the span. It excludes filters. Release 0.8 ignores it, and so returns the first keys with LimitHit.
+	Last      bool
 	KeysOnly  bool // neither value nor lease
 	NoValues  bool // no value
 	CountOnly bool

@@ -216,6 +216,7 @@ const (
 	readKeyBytes
 	readScan
 	readGets
+	readLast
 )
 
 // AppendReadRequest appends the encoding of r to b.
@@ -240,6 +241,7 @@ func AppendReadRequest(b []byte, r *ReadRequest) []byte {
 	set(r.WantKeyBytes, readKeyBytes)
 	set(r.WantScan, readScan)
 	set(r.Gets, readGets)
+	set(r.Last, readLast)
 	b = binary.AppendUvarint(b, flags)
 	b = binary.AppendUvarint(b, uint64(r.Region))
 	b = binary.AppendUvarint(b, r.Epoch)
@@ -296,7 +298,7 @@ func DecodeReadRequest(data []byte) (*ReadRequest, error) {
 	}
 	r.Leases, r.NoValues = flags&readLeases != 0, flags&readNoValues != 0
 	r.WantKeyBytes, r.WantScan = flags&readKeyBytes != 0, flags&readScan != 0
-	r.Gets = flags&readGets != 0
+	r.Gets, r.Last = flags&readGets != 0, flags&readLast != 0
 	if flags&readAttached != 0 {
 		if r.Lease = d.Varint(); r.Lease == 0 {
 			d.Fail("lease")

@@ -25,12 +25,12 @@ type storeBatch struct {
 }
 
 // ReadRemote implements router.Stores.
-func (c *Client) ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
+func (c *Client) ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(i int) *regionpb.ReadRequest) []*regionpb.ReadResponse {
 	batches := map[raftid.StoreID]storeBatch{}
 	for i, store := range c.cover(regions) {
 		if store != 0 {
 			b := batches[store]
-			batches[store] = storeBatch{append(b.places, i), append(b.requests, regionpb.AppendReadRequest(nil, request(&regions[i])))}
+			batches[store] = storeBatch{append(b.places, i), append(b.requests, regionpb.AppendReadRequest(nil, request(i)))}
 		}
 	}
 	responses := make([]*regionpb.ReadResponse, len(regions))

@@ -245,7 +245,7 @@ func TestReadRemote(t *testing.T) {
 		f := &fake{epoch: epoch, refusals: refusals{1: refusal}}
 		var asked int64
 		var got []int64
-		for _, resp := range f.client().ReadRemote(t.Context(), []pdpb.Descriptor{region(), region(pdpb.Voter), region(), region()}, func(*pdpb.Descriptor) *regionpb.ReadRequest {
+		for _, resp := range f.client().ReadRemote(t.Context(), []pdpb.Descriptor{region(), region(pdpb.Voter), region(), region()}, func(int) *regionpb.ReadRequest {
 			asked++
 			return &regionpb.ReadRequest{Limit: asked}
 		}) {

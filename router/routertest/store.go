@@ -35,6 +35,8 @@ type Store struct {
 	// Leases, when set, is asked for the records of leases, all of which lie in the first region, for
 	// each reading of them. Set it before use.
 	Leases func() []regionpb.Lease
+	// IgnoresLast makes reads take Last for an ordinary limit, as release 0.8 does. Set it before use.
+	IgnoresLast bool
 	// Fence is in force: what was permitted under a lower one is refused. Set it before use.
 	Fence pdpb.Fence
 
@@ -295,6 +297,9 @@ func (s *Store) Read(ctx context.Context, _ pdpb.Descriptor, req *regionpb.ReadR
 		}
 		return resp, nil
 	}
+	if req.Last && !s.IgnoresLast {
+		list = list[max(int64(len(list))-req.Limit, 0):]
+	}
 	bound := req.MaxBytes
 	if s.ReplyBytesMax > 0 {
 		bound = min(bound, s.ReplyBytesMax)
@@ -327,7 +332,7 @@ func (s *Store) Read(ctx context.Context, _ pdpb.Descriptor, req *regionpb.ReadR
 }
 
 // ReadRemote implements router.Stores. All regions are local.
-func (s *Store) ReadRemote(_ context.Context, regions []pdpb.Descriptor, _ func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
+func (s *Store) ReadRemote(_ context.Context, regions []pdpb.Descriptor, _ func(int) *regionpb.ReadRequest) []*regionpb.ReadResponse {
 	return make([]*regionpb.ReadResponse, len(regions))
 }
 

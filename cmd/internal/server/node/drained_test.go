@@ -40,11 +40,42 @@ func TestMemberWithoutReplicas(t *testing.T) {
 
 	point, err := n.n.oracle.ReadPoint(ctx)
 	c.noError(err)
-	for i, resp := range n.n.store.Client.ReadRemote(ctx, n.n.oracle.Regions(), func(d *pdpb.Descriptor) *regionpb.ReadRequest {
-		return &regionpb.ReadRequest{Region: d.ID, Cut: point.Cut, Rev: point.Rev, Span: d.Span}
+	regions := n.n.oracle.Regions()
+	for i, resp := range n.n.store.Client.ReadRemote(ctx, regions, func(i int) *regionpb.ReadRequest {
+		return &regionpb.ReadRequest{Region: regions[i].ID, Cut: point.Cut, Rev: point.Rev, Span: regions[i].Span}
 	}) {
 		if resp == nil || len(resp.KVs) != 1 || resp.KVs[0].Key[0] != "abcd"[i] {
 			t.Errorf("batched read of region %d: %v", i, resp)
+		}
+	}
+
+	other := c.nodes[1]
+	for _, key := range []string{"d1", "d2", "d3"} {
+		rev = n.put(key, "v")
+	}
+	last := mustDo[*clientv3.GetResponse](t)(cli.Get(ctx, "a", clientv3.WithFromKey(), clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend), clientv3.WithLimit(2)))
+	if len(last.Kvs) != 2 || string(last.Kvs[0].Key) != "d3" || string(last.Kvs[1].Key) != "d2" || last.Count != 7 || !last.More {
+		t.Errorf("the last two keys: %v", last)
+	}
+	point, d := mustDo[pdpb.ReadPoint](t)(n.n.oracle.ReadPoint(ctx)), n.regionOf("d")
+	page, err := n.n.store.Client.Read(ctx, d, &regionpb.ReadRequest{Region: d.ID, Cut: point.Cut, Rev: point.Rev, Span: d.Span, Limit: 2, Last: true, WantCount: true})
+	if err != nil || len(page.KVs) != 2 || string(page.KVs[0].Key) != "d2" || page.Count != 4 || page.LimitHit {
+		t.Errorf("a replica's last two keys: %+v, %v", page, err)
+	}
+
+	const lists = 20
+	before := other.n.oracle.AppliedIndex()
+	for range lists {
+		c.noError(second(cli.MemberList(ctx)))
+	}
+	if entries := other.n.oracle.AppliedIndex() - before; entries >= lists {
+		t.Errorf("%d lists of members added %d entries to PD's log", lists, entries)
+	}
+	for _, host := range []string{"localhost", "127.0.0.1"} {
+		url := "http://" + host + ":" + other.cfg.ListenPeerURLs[0].Port()
+		c.noError(second(other.client().MemberUpdate(ctx, uint64(other.n.self), []string{url})))
+		if list := mustDo[*clientv3.MemberListResponse](t)(cli.MemberList(ctx)); !strings.Contains(fmt.Sprint(list.Members), url) {
+			t.Errorf("after an update to %s, the members are %v", url, list.Members)
 		}
 	}
 

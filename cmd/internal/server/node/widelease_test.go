@@ -60,11 +60,11 @@ func (s *wideCalls) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.R
 	return s.Client.Read(ctx, d, req)
 }
 
-func (s *wideCalls) ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
+func (s *wideCalls) ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(int) *regionpb.ReadRequest) []*regionpb.ReadResponse {
 	s.trips.Add(1)
 	responses := make([]*regionpb.ReadResponse, len(regions))
 	for i, d := range regions {
-		if resp, err := s.Client.Read(ctx, d, request(&d)); err == nil {
+		if resp, err := s.Client.Read(ctx, d, request(i)); err == nil {
 			responses[i] = resp
 		}
 	}
