@@ -31,6 +31,9 @@ const (
 	Token       = 71 // check an auth token with another member
 	WatchLookup = 72 // read many previous values
 	TokenIssued = 79 // announce a new auth token
+
+	WatchHistoryBatch = 73 // WatchHistory for many regions; release 0.8 refuses it
+	WatchLookupBatch  = 74 // WatchLookup for many regions; likewise
 )
 
 // Joining and cluster versions (80 to 89).
@@ -57,6 +60,9 @@ const (
 // Backups (112 to 115).
 const (
 	OldestPin = 112 // the lowest revision that MVCC GC must keep readable
+
+	SurveyReplicas = 113 // how far replicas are complete, for a snapshot without a quorum; release 0.8 refuses it
+	ReadSurvivor   = 114 // a page of such a snapshot; likewise
 )
 
 // Diagnostics (120 to 124).

@@ -27,7 +27,7 @@ type routeTable interface {
 	lostKeys(since uint64) bool
 }
 
-// pageSharesMax bounds how finely the remote regions of a read divide Config.PageBytes.
+// pageSharesMax bounds how finely the remote parts of a read divide Config.PageBytes.
 const pageSharesMax = 16
 
 // Events implements watchsvc.History. Each key is read from exactly one replica (W4). In a read of one
@@ -63,8 +63,8 @@ func (h *History) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.
 
 // Reachable implements watchsvc.History.
 func (h *History) Reachable(span mvcc.Span, to mvcc.Revision) bool {
-	return !slices.ContainsFunc(h.newHistoryRead(span, to).remote, func(part remoteHistory) bool {
-		return h.cfg.pick(part.region, part.first, 0) == 0
+	return !slices.ContainsFunc(h.newHistoryRead(span, to).remote, func(rt route) bool {
+		return h.cfg.pick(rt.region, rt.first, 0) == 0
 	})
 }
 
@@ -73,15 +73,17 @@ type historyRead struct {
 	history  *History
 	span     mvcc.Span
 	local    []route // by start key
-	remote   []remoteHistory
-	buffered bool // local events are copied page by page
+	remote   []route
+	parts    []remoteHistory // divide remote
+	buffered bool            // local events are copied page by page
 }
 
-// remoteHistory buffers the events fetched over one route.
+// remoteHistory buffers the events fetched over some routes. Several are read from the first store of each, which is the same.
 type remoteHistory struct {
-	route
-	events []mvcc.Version
-	end    mvcc.EventID // fetched up to here
+	routes  []route          // by start key
+	refused []raftid.StoreID // did not serve them together
+	events  []mvcc.Version
+	end     mvcc.EventID // fetched up to here
 }
 
 func (h *History) newHistoryRead(span mvcc.Span, to mvcc.Revision) *historyRead {
@@ -91,7 +93,7 @@ func (h *History) newHistoryRead(span mvcc.Span, to mvcc.Revision) *historyRead 
 		if rt.span = rt.span.Intersect(rest); rt.local != nil {
 			r.local = append(r.local, rt)
 		} else {
-			r.remote = append(r.remote, remoteHistory{route: rt})
+			r.remote = append(r.remote, rt)
 		}
 		if rest.Start = rt.span.End; rest.Start == nil {
 			break
@@ -102,23 +104,23 @@ func (h *History) newHistoryRead(span mvcc.Span, to mvcc.Revision) *historyRead 
 
 // run proceeds in rounds. Each ends where the shortest remote page does.
 func (r *historyRead) run(ctx context.Context, from mvcc.EventID, to mvcc.Revision, fn func(*mvcc.Version) error) error {
+	r.assign(r.remote, nil)
 	var fetched []*mvcc.Version
 	for from.Rev <= to {
 		end := startOf(to + 1)
-		for i := range r.remote {
-			part := &r.remote[i]
-			if !from.Before(part.end) {
-				if err := r.fetch(ctx, part, from, to); err != nil {
+		for i := 0; i < len(r.parts); i++ { // a fetch may add parts
+			if !from.Before(r.parts[i].end) {
+				if err := r.fetch(ctx, i, from, to); err != nil {
 					return err
 				}
 			}
-			if part.end.Before(end) {
-				end = part.end
+			if r.parts[i].end.Before(end) {
+				end = r.parts[i].end
 			}
 		}
 		fetched = fetched[:0]
-		for i := range r.remote {
-			for part := &r.remote[i]; len(part.events) > 0 && part.events[0].ID().Before(end); part.events = part.events[1:] {
+		for i := range r.parts {
+			for part := &r.parts[i]; len(part.events) > 0 && part.events[0].ID().Before(end); part.events = part.events[1:] {
 				fetched = append(fetched, &part.events[0])
 			}
 		}
@@ -131,10 +133,16 @@ func (r *historyRead) run(ctx context.Context, from mvcc.EventID, to mvcc.Revisi
 	return nil
 }
 
-func (r *historyRead) fetch(ctx context.Context, part *remoteHistory, from mvcc.EventID, to mvcc.Revision) error {
-	h := r.history
-	return h.tryPeers(ctx, &part.route, func(store raftid.StoreID) error {
-		q := pageRequest{region: part.region.ID, from: from.Rev, fromSub: from.Sub, to: to, span: part.span, bytesMax: h.cfg.PageBytes / min(len(r.remote), pageSharesMax)}
+// fetch requests the next page of a part.
+func (r *historyRead) fetch(ctx context.Context, i int, from mvcc.EventID, to mvcc.Revision) error {
+	h, part := r.history, &r.parts[i]
+	q := pageRequest{from: from.Rev, fromSub: from.Sub, to: to, bytesMax: h.cfg.PageBytes / min(len(r.parts), pageSharesMax)}
+	if len(part.routes) > 1 {
+		return r.fetchBatch(ctx, i, q)
+	}
+	rt := &part.routes[0]
+	return h.tryPeers(ctx, rt, func(store raftid.StoreID) error {
+		q.region, q.span = rt.region.ID, rt.span
 		p, err := h.fetchPage(ctx, store, &q)
 		if err == nil {
 			part.events, part.end = p.events, p.next()

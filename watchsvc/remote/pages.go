@@ -25,10 +25,13 @@ func lastRevision(end mvcc.EventID) mvcc.Revision {
 	return end.Rev - 1
 }
 
-// readPage copies about budget bytes of the events in [from, to), and returns where it stopped.
-func readPage(ctx context.Context, engine Engine, from, to mvcc.EventID, span mvcc.Span, budget int) (events []mvcc.Version, end mvcc.EventID, err error) {
+// readPage copies about budget bytes of the events in [from, to), and returns where it stopped. selected, if not nil,
+// narrows the span.
+func readPage(ctx context.Context, engine Engine, from, to mvcc.EventID, span mvcc.Span, selected func(key []byte) bool, budget int) (events []mvcc.Version, end mvcc.EventID, err error) {
 	reached, err := engine.EventsBetween(ctx, from, to, span, pageRecords, func(v *mvcc.Version) error {
 		switch n := len(events); {
+		case selected != nil && !selected(v.Key):
+			return nil
 		case budget > 0 || n == 0:
 		case events[n-1].Mod != v.Mod:
 			end = startOf(v.Mod)
@@ -56,7 +59,7 @@ func (r *historyRead) readLocal(ctx context.Context, from, to mvcc.EventID, fn f
 		return err
 	}
 	for from.Before(to) {
-		events, end, err := readPage(ctx, cfg.Engine, from, to, r.span, cfg.PageBytes)
+		events, end, err := readPage(ctx, cfg.Engine, from, to, r.span, nil, cfg.PageBytes)
 		for i := 0; i < len(events) && err == nil; i++ {
 			err = fn(&events[i])
 		}

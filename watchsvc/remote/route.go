@@ -84,8 +84,12 @@ func (h *History) tryPeers(ctx context.Context, rt *route, read func(raftid.Stor
 			break
 		}
 	}
-	// Not wrapped: one store's timeout must not pass for the client's own deadline.
-	return fmt.Errorf("%w: failed to read the history of %v: %v", errUnavailable, rt.span, err)
+	return unavailable(rt.span, err)
+}
+
+// unavailable does not wrap its cause: one store's timeout must not pass for the client's own deadline.
+func unavailable(span mvcc.Span, cause error) error {
+	return fmt.Errorf("%w: failed to read the history of %v: %v", errUnavailable, span, cause)
 }
 
 // fetchPage requests a page, which covers at least one position.
@@ -102,7 +106,7 @@ func (h *History) fetchPage(ctx context.Context, store raftid.StoreID, q *pageRe
 	switch {
 	case p.status == statusCompacted:
 		return nil, errCompacted
-	case p.status != statusOK || p.next().Compare(mvcc.EventID{Rev: q.from, Sub: q.fromSub}) <= 0:
+	case p.status != statusOK || !q.start().Before(p.next()):
 		return nil, notHeld(store, q.from)
 	}
 	return p, nil

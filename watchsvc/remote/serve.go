@@ -34,7 +34,9 @@ type replicaTable interface {
 }
 
 // ReadMethods returns the methods that ServeRead handles.
-func ReadMethods() []uint8 { return []uint8{rpcid.WatchHistory, rpcid.WatchLookup} }
+func ReadMethods() []uint8 {
+	return []uint8{rpcid.WatchHistory, rpcid.WatchLookup, rpcid.WatchHistoryBatch, rpcid.WatchLookupBatch}
+}
 
 // ServeRead answers another store's read of history or previous values. It reads the engine on the
 // caller's goroutine.
@@ -43,7 +45,11 @@ func (s *Server) ServeRead(ctx context.Context, method uint8, payload []byte) ([
 	case rpcid.WatchHistory:
 		return s.servePage(ctx, payload)
 	case rpcid.WatchLookup:
-		return s.serveLookup(payload)
+		return s.serveLookup(payload, s.cfg.PageBytes)
+	case rpcid.WatchHistoryBatch:
+		return s.serveBatch(ctx, payload)
+	case rpcid.WatchLookupBatch:
+		return s.serveLookups(payload)
 	}
 	return nil, fmt.Errorf("watch: unknown method %d", method)
 }
@@ -74,7 +80,7 @@ func (s *Server) servePage(ctx context.Context, payload []byte) ([]byte, error) 
 	case q.to < q.from:
 		return empty(statusOK, 0)
 	}
-	p, err := s.readEvents(ctx, q)
+	p, err := s.readEvents(ctx, q, nil)
 	floor, owned := s.recheck(h)
 	switch {
 	case !owned:
@@ -88,18 +94,17 @@ func (s *Server) servePage(ctx context.Context, payload []byte) ([]byte, error) 
 	return p.append(nil), nil
 }
 
-func (s *Server) readEvents(ctx context.Context, q *pageRequest) (*page, error) {
-	from := mvcc.EventID{Rev: q.from, Sub: q.fromSub}
-	events, end, err := readPage(ctx, s.cfg.Engine, from, startOf(q.to+1), q.span, min(q.bytesMax, s.cfg.PageBytes))
+func (s *Server) readEvents(ctx context.Context, q *pageRequest, selected func(key []byte) bool) (*page, error) {
+	events, end, err := readPage(ctx, s.cfg.Engine, q.start(), startOf(q.to+1), q.span, selected, min(q.bytesMax, s.cfg.PageBytes))
 	return &page{events: events, end: lastRevision(end), endSub: end.Sub}, err
 }
 
-func (s *Server) serveLookup(payload []byte) ([]byte, error) {
+func (s *Server) serveLookup(payload []byte, budget int) ([]byte, error) {
 	var req remotepb.LookupRequest
 	if err := proto.Unmarshal(payload, &req); err != nil {
 		return nil, err
 	}
-	resp, err := s.lookUp(&req, s.cfg.PageBytes)
+	resp, err := s.lookUp(&req, budget)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math"
 	"time"
@@ -54,6 +55,26 @@ type pageRequest struct {
 	bytesMax int
 	span     mvcc.Span
 	fromSub  int64 // the first event of from that is wanted
+}
+
+// start returns the first position that is wanted.
+func (q *pageRequest) start() mvcc.EventID { return mvcc.EventID{Rev: q.from, Sub: q.fromSub} }
+
+// batchRequest asks for one page of several regions, which take the place of the request's own region and span.
+type batchRequest struct {
+	pageRequest
+	parts []regionSpan // ascending and disjoint
+}
+
+type regionSpan struct {
+	region pdpb.RegionID
+	span   mvcc.Span
+}
+
+// verdict is the response for one part of a batch. The page has its events if the status is statusOK.
+type verdict struct {
+	status status
+	floor  mvcc.Revision
 }
 
 // page holds all requested events through end.
@@ -151,6 +172,59 @@ func decodePage(b []byte, after mvcc.Revision) (*page, error) {
 		p.endSub = d.sub()
 	}
 	return p, d.Done()
+}
+
+func (q *batchRequest) append(b []byte) []byte {
+	b = binary.AppendUvarint(append(b, wireVersion), uint64(len(q.parts)))
+	for _, p := range q.parts {
+		b = pdpb.AppendBytes(pdpb.AppendBytes(binary.AppendUvarint(b, uint64(p.region)), p.span.Start), p.span.End)
+	}
+	return q.pageRequest.append(b)
+}
+
+func decodeBatchRequest(b []byte) (*batchRequest, error) {
+	const partBytesMin = 3
+	d := newDecoder(b)
+	parts := make([]regionSpan, d.Len(partBytesMin))
+	for i := range parts {
+		p := regionSpan{region: d.region(), span: mvcc.Span{Start: d.Bytes(), End: d.Bytes()}}
+		if p.span.Empty() || i > 0 && (parts[i-1].span.End == nil || bytes.Compare(p.span.Start, parts[i-1].span.End) < 0) {
+			d.Fail("the spans of a batch do not ascend")
+		}
+		parts[i] = p
+	}
+	if err := d.Err(); err != nil {
+		return nil, err
+	}
+	q, err := decodePageRequest(d.Rest())
+	return &batchRequest{*q, parts}, err
+}
+
+func appendBatchPage(b []byte, verdicts []verdict, p *page) []byte {
+	b = append(b, wireVersion)
+	for _, v := range verdicts {
+		b = appendRevisions(append(b, byte(v.status)), v.floor)
+	}
+	return p.append(b)
+}
+
+func decodeBatchPage(b []byte, q *batchRequest) ([]verdict, *page, error) {
+	d := newDecoder(b)
+	verdicts := make([]verdict, len(q.parts))
+	for i := range verdicts {
+		verdicts[i] = verdict{status: d.status(), floor: d.revision()}
+		if s := verdicts[i].status; s != statusOK && s != statusAbsent && s != statusCompacted {
+			d.Fail("status %d in a batch", s)
+		}
+	}
+	if err := d.Err(); err != nil {
+		return nil, nil, err
+	}
+	p, err := decodePage(d.Rest(), q.from-1)
+	if err != nil {
+		return nil, nil, err
+	}
+	return verdicts, p, nil
 }
 
 // subTag precedes the position within a revision that ends a page request, and may end a page.

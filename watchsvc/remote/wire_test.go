@@ -16,6 +16,7 @@ const (
 	updatesBytes     = "\x02\x03\x00\x01\x0a\x01\x12" + eventsBytes
 	pageRequestBytes = "\x02\x07\x06\x12\x63\x01a\x00\x01\x08"
 	pageBytes        = "\x02\x00\x04\x12" + eventsBytes
+	batchBytes       = "\x02\x02\x07\x01a\x01b\x08\x01c\x00" + pageRequestBytes
 )
 
 var cursors = []cursor{{region: 3, epoch: 2, after: 5}}
@@ -45,6 +46,12 @@ func TestWireFormat(t *testing.T) {
 	checkWire(t, req, req.append(nil), pageRequestBytes, decodePageRequest)
 	p := &page{floor: 2, end: 9, events: events}
 	checkWire(t, p, p.append(nil), pageBytes, func(b []byte) (*page, error) { return decodePage(b, 5) })
+	batch := &batchRequest{*req, []regionSpan{{7, mvcc.Span{Start: []byte("a"), End: []byte("b")}}, {8, mvcc.Span{Start: []byte("c")}}}}
+	checkWire(t, batch, batch.append(nil), batchBytes, decodeBatchRequest)
+	batch.parts[0].span.End = []byte("d")
+	if _, err := decodeBatchRequest(batch.append(nil)); err == nil {
+		t.Error("a batch with overlapping spans was accepted")
+	}
 
 	if _, err := decodePage([]byte(pageBytes), 6); err == nil {
 		t.Error("an event below the requested range was accepted")
@@ -59,7 +66,7 @@ func TestWireFormat(t *testing.T) {
 }
 
 func FuzzWire(f *testing.F) {
-	for _, seed := range []string{pollBytes, updatesBytes, pageRequestBytes, pageBytes} {
+	for _, seed := range []string{pollBytes, updatesBytes, pageRequestBytes, pageBytes, batchBytes} {
 		f.Add([]byte(seed))
 	}
 	f.Add(append([]byte{optionsTag, 0x0a, byte(len(pollBytes))}, pollBytes...))
@@ -67,6 +74,8 @@ func FuzzWire(f *testing.F) {
 		_, _, _ = decodePoll(b, &filterCache{})
 		_, _ = New(Config{}).decodeResponse(b, &poll{request: pollRequest{regions: cursors}, filters: make([]*watchsvc.Filter, len(cursors))})
 		roundTrip(t, b, decodePollRequest, (*pollRequest).append)
+		_, _, _ = decodeBatchPage(b, &batchRequest{parts: make([]regionSpan, 2)})
+		roundTrip(t, b, decodeBatchRequest, (*batchRequest).append)
 		roundTrip(t, b, decodePageRequest, (*pageRequest).append)
 		roundTrip(t, b, func(b []byte) (*page, error) { return decodePage(b, 5) }, (*page).append)
 		roundTrip(t, b, func(b []byte) ([]update, error) { return decodeUpdates(b, cursors) },
