@@ -47,17 +47,17 @@ func (c *clusterView) Members(ctx context.Context, linearizable bool) ([]*pb.Mem
 	return list, nil
 }
 
-// syncMembers waits until the node knows of every completed membership change. A read point suffices for a
-// voter of the placement group; other nodes fetch directories apart from the stream of cuts.
+// syncMembers waits until the node knows of every completed membership change.
 func (c *clusterView) syncMembers(ctx context.Context) error {
-	if !c.n.table().PD.HasRole(c.n.self, pdpb.Voter) {
-		return c.n.membership.Sync(ctx)
+	oracle := c.n.oracle
+	if !oracle.MultiGroup() && !c.n.table().PD.HasRole(c.n.self, pdpb.Voter) {
+		return c.n.membership.Sync(ctx) // the single group's replica, which holds the directory, may have no state
 	}
-	p, err := c.n.oracle.Settings.ReadPoint(ctx)
+	p, err := oracle.Settings.ReadPoint(ctx)
 	if err != nil {
 		return err
 	}
-	return c.n.oracle.AwaitCut(ctx, p.Cut)
+	return oracle.AwaitDirectory(ctx, p.Cut)
 }
 
 // IsLearner stays true until the member's promotion is complete (N2).
