@@ -206,18 +206,18 @@ func (m *maintenanceServer) exportCurrent(ctx context.Context, file *dbfile.Writ
 	return meta, timeUp(err, mctx, ctx)
 }
 
-// exportLocal fills the file from this member alone, as etcd always does.
+// exportLocal fills the file without a quorum, as etcd always does.
 func (m *maintenanceServer) exportLocal(ctx context.Context, file *dbfile.Writer, log *zap.Logger) (meta dbfile.Meta, err error) {
 	cfg := &m.s.cfg
 	rev, err := cfg.ExportLocal(ctx, file)
 	if err != nil {
-		return meta, fmt.Errorf("braid: no quorum, and this member cannot make a snapshot alone: %w", err)
+		return meta, fmt.Errorf("braid: no quorum, and the reachable members cannot make a snapshot: %w", err)
 	}
 	// The member may have caught up since the request was authorized, and so have exported newer state.
 	if err := m.s.check(ctx, asks.admin); err != nil {
 		return meta, err
 	}
-	log.Warn("no quorum; the snapshot holds this member's local state and is possibly stale", zap.Int64("revision", rev))
+	log.Warn("no quorum; the snapshot holds the state of the reachable members and is possibly stale", zap.Int64("revision", rev))
 	meta.Auth = cfg.Auth.LocalSettings()
 	meta.Members, err = cfg.Cluster.Members(ctx, false)
 	return meta, err

@@ -11,9 +11,15 @@ import (
 	"braid/pd/pdpb"
 )
 
+// spanReader is the part of mvcc.Reader that reads a cover.
+type spanReader interface {
+	Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn func(v *mvcc.Version) bool) error
+	Records(kind mvcc.RecordKind, span mvcc.Span, fn func(k mvcc.RecordKey, value []byte) bool) error
+}
+
 // replica is surviving state that can be read at any revision in [floor, through].
 type replica struct {
-	state          mvcc.Reader // nil if the span is known to be empty
+	state          spanReader // nil if the span is known to be empty
 	span           mvcc.Span
 	floor, through mvcc.Revision
 }

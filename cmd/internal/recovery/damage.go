@@ -76,7 +76,7 @@ func (r *Recovery) findDamage(ctx context.Context) error {
 		part := cover{revision: r.cover.revision, parts: []replica{p}}
 		_, err := part.read(ctx, mvcc.ScanOptions{}, func(*mvcc.Version) error { return nil }, func(_, _, _ int64) error { return nil })
 		if errors.Is(err, mvcc.ErrCorrupt) {
-			owner := slices.IndexFunc(r.survivors, func(s *survivor) bool { return p.state == mvcc.Reader(s.state) })
+			owner := slices.IndexFunc(r.survivors, func(s *survivor) bool { return p.state == spanReader(s.state) })
 			r.damage.add(r.survivors[owner], p.span, err)
 		} else if err != nil {
 			return err

@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/raft/v3"
 
+	"braid/cmd/internal/recovery/survivorpb"
+	"braid/cmd/internal/server/peercall"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
@@ -26,62 +28,110 @@ type Local struct {
 	// PD is the local log of the placement group, which may be empty, and PDCommitted its commit index.
 	PD          *wal.GroupLog
 	PDCommitted uint64
+	// Fence is that of the users and roles which the member knows.
+	Fence pdpb.Fence
+	Peers *peercall.Endpoint
 }
 
-// Export sends the keys and leases at the newest revision that the member holds completely, and
-// returns that revision. It needs no quorum. Missing ranges give an *IncompleteError.
+// Export sends the keys and leases at the newest revision that the member holds completely, and returns that revision.
+// If it lacks ranges, the members that it can reach take part. It needs no quorum. Ranges that all of them lack give an
+// *IncompleteError.
 func (l Local) Export(ctx context.Context, to router.Receiver) (rev mvcc.Revision, err error) {
-	// Without a leader the stream from pd breaks, and idle replicas no longer know how far they are
-	// complete. The log does.
-	h, err := readHistory(ctx, l.PD, l.PDCommitted)
-	if errors.Is(err, raft.ErrCompacted) { // a checkpoint overtook the read, so the stream works
-		h = emptyHistory()
-	} else if err != nil {
+	h, err := l.history(ctx)
+	if err != nil {
 		return 0, err
 	}
-	vouched, applied := make([]mvcc.Revision, len(l.Replicas)), make([]region.Position, len(l.Replicas))
-	for i, r := range l.Replicas {
-		vouched[i] = r.CompleteThrough()
-		applied[i] = r.Applied()
-	}
-	// Spans and floors come from the pinned state, so a later removal or compaction does no harm (X4).
-	pinned, err := l.Engine.Snapshot()
+	pinned, own, err := l.pin(h)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, pinned.Close()) }()
 	var replicas []replica
-	for i := range applied {
-		id := applied[i].Descriptor.ID
-		data, ok, err := pinned.Position(uint64(id))
-		if err != nil {
-			return 0, err
-		}
-		if !ok {
-			continue
-		}
-		p, err := regionpb.DecodePosition(data)
-		if err != nil {
-			return 0, fmt.Errorf("position of region %d: %w", id, err)
-		}
-		through := h.completeThrough(&p)
-		if p.Item >= applied[i].Item {
-			through = max(through, vouched[i])
-		}
-		replicas = append(replicas, replica{pinned, p.Descriptor.Span, p.Floor, through})
+	for _, r := range own {
+		replicas = append(replicas, replicaOf(pinned, r))
 	}
 	c, err := choose(l.Regions, replicas, nil)
+	if _, incomplete := errors.AsType[*IncompleteError](err); incomplete {
+		replicas, unused := l.withPeers(ctx, pinned, own)
+		if c, err = choose(l.Regions, replicas, nil); err != nil {
+			err = errors.Join(err, unused)
+		}
+	}
 	if err != nil {
 		return 0, err
 	}
 	if err := to.Begin(c.revision); err != nil {
 		return 0, err
 	}
-	_, err = c.read(ctx, mvcc.ScanOptions{}, func(v *mvcc.Version) error {
-		return to.Keys([]*mvccpb.KeyValue{{
-			Key: bytes.Clone(v.Key), Value: bytes.Clone(v.Value),
-			CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version, Lease: v.Lease,
-		}})
-	}, to.Lease)
+	_, err = c.read(ctx, mvcc.ScanOptions{}, func(v *mvcc.Version) error { return to.Keys([]*mvccpb.KeyValue{keyValueOf(v)}) }, to.Lease)
 	return c.revision, err
+}
+
+func keyValueOf(v *mvcc.Version) *mvccpb.KeyValue {
+	return &mvccpb.KeyValue{
+		Key: bytes.Clone(v.Key), Value: bytes.Clone(v.Value),
+		CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version, Lease: v.Lease,
+	}
+}
+
+func replicaOf(state spanReader, r *survivorpb.Replica) replica {
+	span := mvcc.Span{Start: r.Start}
+	if len(r.End) > 0 {
+		span.End = r.End
+	}
+	return replica{state, span, mvcc.Revision(r.Floor), mvcc.Revision(r.Through)}
+}
+
+// history reads the member's log of PD. Without a leader the stream from PD breaks, and idle replicas no longer know how
+// far they are complete. The log does.
+func (l Local) history(ctx context.Context) (*history, error) {
+	h, err := readHistory(ctx, l.PD, l.PDCommitted)
+	if errors.Is(err, raft.ErrCompacted) { // a checkpoint overtook the read, so the stream works
+		return emptyHistory(), nil
+	}
+	return h, err
+}
+
+// pin returns the member's state, which the caller closes, and the replicas in it. Spans and floors come from that state,
+// so a later removal or compaction does no harm (X4).
+func (l Local) pin(h *history) (*engine.Snapshot, []*survivorpb.Replica, error) {
+	vouched, applied := make([]mvcc.Revision, len(l.Replicas)), make([]region.Position, len(l.Replicas))
+	for i, r := range l.Replicas {
+		vouched[i] = r.CompleteThrough()
+		applied[i] = r.Applied()
+	}
+	pinned, err := l.Engine.Snapshot()
+	if err != nil {
+		return nil, nil, err
+	}
+	var replicas []*survivorpb.Replica
+	for i := range applied {
+		p, ok, err := positionIn(pinned, applied[i].Descriptor.ID)
+		if err != nil {
+			return nil, nil, errors.Join(err, pinned.Close())
+		}
+		if !ok {
+			continue
+		}
+		through := h.completeThrough(&p)
+		if p.Item >= applied[i].Item {
+			through = max(through, vouched[i])
+		}
+		replicas = append(replicas, &survivorpb.Replica{
+			Region: uint64(p.Descriptor.ID), Start: p.Descriptor.Span.Start, End: p.Descriptor.Span.End,
+			Item: p.Item, Cut: uint64(p.Cut), Fence: uint64(p.Fence), Floor: int64(p.Floor), Through: int64(through),
+		})
+	}
+	return pinned, replicas, nil
+}
+
+func positionIn(state *engine.Snapshot, id pdpb.RegionID) (p region.Position, ok bool, err error) {
+	data, ok, err := state.Position(uint64(id))
+	if err != nil || !ok {
+		return p, false, err
+	}
+	if p, err = regionpb.DecodePosition(data); err != nil {
+		return p, false, fmt.Errorf("position of region %d: %w", id, err)
+	}
+	return p, true, nil
 }

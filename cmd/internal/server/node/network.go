@@ -15,6 +15,7 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/trust"
+	"braid/cmd/internal/recovery"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/member/peering"
 	"braid/cmd/internal/server/peercall"
@@ -52,6 +53,7 @@ func (n *Node) openNetwork(dial transport.Config) error {
 		return err
 	}
 	n.net, n.peers = t, &peercall.Endpoint{Self: n.self, Network: t, Table: n.table, Tasks: n.tasks}
+	recovery.ServeExports(n.peers, func() recovery.Local { return localState(n) })
 	return nil
 }
 

@@ -23,13 +23,18 @@ func (n *Node) recoverDataDir(ctx context.Context) error {
 
 // exportLocal serves snapshots without a quorum.
 func (n *Node) exportLocal(ctx context.Context, to router.Receiver) (int64, error) {
-	local := recovery.Local{Engine: n.engine, Regions: n.oracle.Regions(), PD: n.wal.Group(raftid.PDGroup)}
+	rev, err := localState(n).Export(ctx, to)
+	return int64(rev), err
+}
+
+func localState(n *Node) recovery.Local {
+	local := recovery.Local{Engine: n.engine, Regions: n.oracle.Regions(), PD: n.wal.Group(raftid.PDGroup), Peers: n.peers}
+	local.Fence, _ = n.oracle.Settings.Settings()
 	if status, ok := n.raft.Status(raftid.PDGroup); ok {
 		local.PDCommitted = status.Committed
 	}
 	for _, r := range n.host.All() {
 		local.Replicas = append(local.Replicas, r.Replica)
 	}
-	rev, err := local.Export(ctx, to)
-	return int64(rev), err
+	return local
 }
