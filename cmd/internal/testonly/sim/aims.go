@@ -464,6 +464,7 @@ var aims = map[string]aim{
 	"healthrolling":  judged(rollingScript, 5, 3, 5),
 	"healthfaults":   judged(mixedFaults, 3, 3, 3, 5, 6),
 	"healthwatch":    judged(saturation, 3, 6),
+	"healthstop":     judged(askThenStop, 3, 5, 7),
 	"healthrest":     judged(faultsThenRest, 3, 3, 5),
 	// Routed requests whose responses are lost, or whose leaders change, so that their outcome is unknown.
 	"unknown": vary(func(a *aim) {

@@ -18,7 +18,7 @@ import (
 // over links of limited rate (healthnet.go). It checks for how long requests go unserved (checkhealth.go), so its timers
 // are the product's defaults.
 
-var healthAims = []string{"healthfailover", "healthcopy", "healthequal", "healthrolling", "healthfaults", "healthwatch", "healthrest"}
+var healthAims = []string{"healthfailover", "healthcopy", "healthequal", "healthrolling", "healthfaults", "healthwatch", "healthrest", "healthstop"}
 
 var healthMutants = []Mutant{
 	{"lastchoiceabstains", "K9", "healthfailover", []string{"K9"},
@@ -39,6 +39,10 @@ var healthMutants = []Mutant{
 		func(m *mutants) { m.raft.Standing.ShowIndex = true }},
 	{"failedpoll", "K15", "healthwatch", []string{"K15"},
 		func(m *mutants) { m.sources.FailedPollIsLeaderless = true }},
+	{"stoplagging", "N11", "healthstop", []string{"N11"},
+		func(m *mutants) { m.stop.CountLagging = true }},
+	{"stopduringmove", "N11", "healthstop", []string{"N11"},
+		func(m *mutants) { m.stop.IgnoreMoves = true }},
 }
 
 const (

@@ -15,7 +15,8 @@ func TestPoliciesDoNoHarm(t *testing.T) {
 	skipIfShort(t)
 	// A fault costs each region an election or none, depending on where its leader happens to be.
 	const meanMargin, worstMargin = electionTimeout, electionMax + resumeMax
-	for _, name := range slices.DeleteFunc(slices.Clone(healthAims), func(name string) bool { return name == "healthrest" }) {
+	// One scenario is too long, and the other's schedule depends on the placement.
+	for _, name := range slices.DeleteFunc(slices.Clone(healthAims), func(name string) bool { return name == "healthrest" || name == "healthstop" }) {
 		var sum [2]time.Duration
 		var worst time.Duration
 		var worstSeed uint64

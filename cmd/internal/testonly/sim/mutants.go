@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 
+	"braid/cmd/internal/server/diagnose/stopcheck"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/recovery"
@@ -22,6 +23,7 @@ type mutants struct {
 	pd            pd.Mutants
 	host          host.Mutants
 	router        router.Mutants
+	stop          stopcheck.Mutants
 	sharedFsync   bool
 	storeMark     bool
 	ingestNoFlush bool

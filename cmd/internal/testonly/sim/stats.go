@@ -31,6 +31,7 @@ type Stats struct {
 	PeerChanges, Destroyed, ShrunkToOne, Conversions, Resizes            int
 	EarlyKept, EarlyDropped, EarlyDecisions, StepDowns, Yields           int
 	Disasters, Recoveries, Losses, LossesRefused                         int
+	StopsAllowed, StopsRefused                                           int
 	TransfersRefused, Dropped, PinnedPages                               int
 	// UnservedTicks sums, over the regions of a health scenario, the ticks in which a put was overdue.
 	UnservedTicks int
@@ -55,7 +56,7 @@ func (s *Stats) fields() []*int {
 		&s.Freezes, &s.Merges, &s.Splits, &s.PolicySplits, &s.PolicyTransfers, &s.PolicyMoves, &s.PolicyMerges, &s.Repairs,
 		&s.Joins, &s.Promotions, &s.Removals, &s.Drains, &s.Moves, &s.LostDisks, &s.PeerChanges, &s.Destroyed, &s.ShrunkToOne, &s.Conversions, &s.Resizes,
 		&s.TransfersRefused, &s.Dropped, &s.PinnedPages,
-		&s.EarlyKept, &s.EarlyDropped, &s.EarlyDecisions, &s.StepDowns, &s.Yields, &s.UnservedTicks,
+		&s.EarlyKept, &s.EarlyDropped, &s.EarlyDecisions, &s.StepDowns, &s.Yields, &s.UnservedTicks, &s.StopsAllowed, &s.StopsRefused,
 		&s.Disasters, &s.Recoveries, &s.Losses, &s.LossesRefused,
 	}
 }

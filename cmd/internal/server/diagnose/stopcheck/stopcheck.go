@@ -1,4 +1,4 @@
-// Package stopcheck decides whether some members can be stopped without costing a group its quorum.
+// Package stopcheck decides whether some members can be stopped without costing a group its quorum (N11).
 //
 // Check is a pure function of a survey. A survey has only what members reported after it was requested, so a member
 // that has just stopped does not count although its peers still take it to be alive. Release 0.8 serves the same survey.
@@ -20,8 +20,6 @@ type Mutants struct {
 	CountLagging bool
 	// IgnoreMoves looks only at the present voters.
 	IgnoreMoves bool
-	// IgnoreLinks assumes that the remaining voters reach each other.
-	IgnoreLinks bool
 }
 
 // check is the state of one call of Check.
@@ -135,7 +133,7 @@ func (c *check) judge(g *doctorpb.Group) *Group {
 		risk.Hopeless = !change.expected && !quorumOf(g, func(id uint64) bool { return !c.named[id] })
 	case !c.mutants.IgnoreMoves && !change.keepsQuorum(counts):
 		risk.Reason = "too few voters would remain once its change of replicas completes"
-	case !c.mutants.IgnoreLinks && !c.staysConnected(g, &change, counts):
+	case !c.staysConnected(g, &change, counts):
 		risk.Reason = "the remaining voters cannot reach each other"
 	default:
 		return nil
