@@ -23,6 +23,17 @@ groups:
         annotations:
           summary: "{{ $value }} region(s) of {{ $labels.job }} have no quorum or no working leader."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
+      - alert: BraidNoSpareVoter
+        expr: max by (job) (braid_groups_without_spare_voter) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} group(s) of {{ $labels.job }} would lose their quorum with one more member."
+          description: >-
+            {{ with printf "max(braid_scheduler_repair_due_seconds{job=%q}) >= 0" $labels.job | query }}
+            {{- with . | first | value }}Repair begins within {{ humanizeDuration . }}.{{ else }}Repair has begun.{{ end }}
+            {{- else }}No repair is planned.{{ end }}
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
       - alert: BraidReplicasStalled
         expr: max by (job) (braid_replicas_stalled) > 0
         for: 2m

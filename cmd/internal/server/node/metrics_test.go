@@ -129,7 +129,8 @@ func TestClusterMetrics(t *testing.T) {
 		t.Helper()
 		c.eventually("the placement metrics follow", func() bool {
 			n := holders[0]
-			return n.scrapeValue(`braid_members{state="down"}`) == count && n.scrapeValue("braid_regions_underreplicated") == count
+			return n.scrapeValue(`braid_members{state="down"}`) == count && n.scrapeValue("braid_regions_underreplicated") == count &&
+				n.scrapeValue("braid_groups_without_spare_voter") == 2*count // the region, and PD with its four voters
 		})
 	}
 	expectDown(0)

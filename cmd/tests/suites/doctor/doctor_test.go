@@ -106,17 +106,19 @@ func TestDoctorSlowDisk(t *testing.T) {
 	c.expect("slow-disk@n2")
 	stop()
 	c.inject(func(ctx context.Context) error { return c.Nodes[1].StallDisk(ctx, patience) })
-	c.expect("disk-stalled@n2")
+	c.expect("disk-stalled@n2 no-spare-voter")
 }
 
 func TestDoctorDeadNode(t *testing.T) {
 	c := threeNodes(t)
 	tc.Must(t, c.Nodes[2].Kill())
-	c.expect("node-down@n3")
+	if f := c.expect("node-down@n3 no-spare-voter")[1]; !strings.Contains(f.Summary, "no other member can take") {
+		t.Errorf("got %+v", f)
+	}
 	tc.Must(t, c.Nodes[2].Start(t.Context()))
 	c.expect("")
 	tc.Must(t, c.Nodes[1].Pause())
-	c.expect("node-down@n2")
+	c.expect("node-down@n2 no-spare-voter")
 }
 
 func TestDoctorRegionWithoutQuorum(t *testing.T) {
@@ -124,7 +126,7 @@ func TestDoctorRegionWithoutQuorum(t *testing.T) {
 	c.expect("")
 	tc.Must(t, errors.Join(c.Nodes[3].Kill(), c.Nodes[4].Kill()))
 	// The placement group keeps three of its five voters.
-	steps := c.expect("no-quorum node-down@n4 node-down@n5")[0].Next
+	steps := c.expect("no-quorum node-down@n4 node-down@n5 no-spare-voter")[0].Next
 	for i, step := range steps[1:] { // the dry run, and the recovery
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", strings.Replace(step.Command, "braid", `"$0"`, 1), c.Nodes[0].Bin)
 		cmd.Stdin = strings.NewReader("yes\n")
@@ -154,7 +156,10 @@ func TestDoctorZones(t *testing.T) {
 		return nil
 	})
 	tc.Must(t, c.Nodes[1].Kill())
-	c.expect("node-down@n2 zone-risk") // its zone is remembered
+	findings := c.expect("node-down@n2 no-spare-voter zone-risk") // its zone is remembered
+	if !strings.Contains(findings[1].Summary, "repair begins within ") {
+		t.Errorf("got %+v", findings[1])
+	}
 }
 
 func TestDoctorWithAuthAndNoQuorum(t *testing.T) {

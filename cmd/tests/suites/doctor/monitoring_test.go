@@ -58,7 +58,7 @@ func TestMonitoringLostQuorum(t *testing.T) {
 	// The placement group keeps three of its five voters, so only regions lose their quorum.
 	tc.Must(t, errors.Join(c.Nodes[3].Kill(), c.Nodes[4].Kill()))
 	p.expect("firing", "BraidRegionsUnavailable")
-	p.expect("pending", "BraidNodeDown", "BraidRegionsUnderreplicated")
+	p.expect("pending", "BraidNodeDown", "BraidNoSpareVoter", "BraidRegionsUnderreplicated")
 
 	tc.Must(t, c.Nodes[2].Kill())
 	p.expect("firing", "BraidMajorityDown", "BraidNoPDLeader", "BraidRegionsUnavailable")
@@ -105,6 +105,7 @@ func TestMonitoringRules(t *testing.T) {
 		"NodeDown":               {`up{instance="a"}`: zero, `up{instance="b"}`: one, `up{instance="c"}`: one},
 		"MajorityDown":           {"up{}": "1+0x67 0 0 0"},
 		"RegionsUnavailable":     {"braid_regions_unavailable{}": one},
+		"NoSpareVoter":           {"braid_groups_without_spare_voter{}": one},
 		"ReplicasBehind":         {"braid_replicas_catching_up{}": one},
 		"ReplicasStalled":        {"braid_replicas_stalled{}": one},
 		"MemberOnProbation":      {`braid_probation_remaining_seconds{cause="restarts"}`: "60+0x62 stale 0 60+0x4"}, // it restarts again
@@ -165,6 +166,22 @@ func TestMonitoringRules(t *testing.T) {
 		"input_series":     []object{{"series": `braid_probation_remaining_seconds{job="braid",cause="restarts"}`, "values": "480-60x8 0+0x61"}},
 		"promql_expr_test": []object{{"expr": `count_over_time(ALERTS{alertstate="firing"}[70m])`, "eval_time": "70m", "exp_samples": []object{}}},
 	})
+	for due, text := range map[string]string{"90": "Repair begins within 1m 30s.", "0": "Repair has begun.", "-1": "No repair is planned."} {
+		tests = append(tests, object{
+			"name": text, "interval": "1m",
+			"input_series": []object{
+				{"series": `braid_groups_without_spare_voter{job="braid"}`, "values": one},
+				{"series": `braid_scheduler_repair_due_seconds{job="braid"}`, "values": due + "+0x70"},
+			},
+			"alert_rule_test": []object{{"alertname": "BraidNoSpareVoter", "eval_time": "5m", "exp_alerts": []object{{
+				"exp_labels": object{"job": "braid", "severity": "warning"},
+				"exp_annotations": object{
+					"summary": "1 group(s) of braid would lose their quorum with one more member.", "description": text,
+					"runbook_url": "file:///usr/share/doc/braid/manual/operations/alerts.md#availability",
+				},
+			}}}},
+		})
+	}
 	file := writeYAML(t, object{"rule_files": []string{path}, "tests": tests})
 	if out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", file).CombinedOutput(); err != nil {
 		t.Errorf("promtool: %v\n%s", err, out)

@@ -41,7 +41,8 @@ func (c *Cluster) membership() (findings []Finding) {
 			}
 			f.Next[0].Advice = "Find out on " + f.Node + " why it is not running, and start it."
 			if !slices.ContainsFunc(c.groups, func(g *doctorpb.Group) bool { return !c.HasQuorum(g) }) {
-				f.Next = append(f.Next, Step{"Only if it is gone for good, remove it.", fmt.Sprintf("etcdctl member remove %x", m.Id)})
+				f.Next = append(f.Next, Step{"Only if it is gone for good, let a new machine take its place.", "braid store replace " + c.memberArgument(m)},
+					Step{"Or go on without it.", "braid store remove " + c.memberArgument(m)})
 			}
 		case m.Error != "":
 			f.Code, f.Summary = "no-report", f.Node+" could not be examined"

@@ -84,9 +84,9 @@ func (c *Cluster) zoneRemedy(r zones.Remedy) Step {
 	const manual = " See docs/operations/zones.md."
 	switch {
 	case r == zones.AddZone:
-		return Step{"No placement in two zones survives the loss of either. Add members in a third zone." + manual, "etcdctl member add NAME --learner --peer-urls PEER_URL"}
+		return Step{"No placement in two zones survives the loss of either. Add members in a third zone." + manual, "braid --join CLIENT_URL --zone ZONE"}
 	case r == zones.AddMembers:
-		return Step{"The other zones have too few members to hold a majority. Add members there." + manual, "etcdctl member add NAME --learner --peer-urls PEER_URL"}
+		return Step{"The other zones have too few members to hold a majority. Add members there." + manual, "braid --join CLIENT_URL --zone ZONE"}
 	case r == zones.StartMembers:
 		return Step{"Start or replace the members that are down. The scheduler can then spread the replicas.", "braid store list"}
 	case c.SingleGroup:

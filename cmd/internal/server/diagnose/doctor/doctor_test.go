@@ -108,7 +108,7 @@ func findingCases() []findingCase {
 	}
 	return []findingCase{
 		{"writes in flight", "healthy", func(fixture) {}},
-		{"dead node", "warning node-down@n5", func(s fixture) { s.kill(5) }},
+		{"dead node", "warning node-down@n5 no-spare-voter[3]", func(s fixture) { s.kill(5) }},
 		{"region without quorum", "critical no-quorum[3] node-down@n4 node-down@n5", func(s fixture) { s.kill(4, 5) }},
 		{"PD without quorum", "critical pd-no-quorum no-quorum[2] node-down@n1 node-down@n2", func(s fixture) { s.kill(1, 2) }},
 		{"old half of a joint configuration", "critical no-quorum[3] node-down@n4 node-down@n5", func(s fixture) {
@@ -223,7 +223,7 @@ func findingCases() []findingCase {
 			s.node(1).LargePacketsLost, s.node(2).LargePacketsLost, s.node(3).LargePacketsLost = []uint64{3}, []uint64{3}, []uint64{1}
 		}},
 		{"wrong MTU on one path", "warning large-packets-lost@n1", func(s fixture) { s.node(2).LargePacketsLost = []uint64{1} }},
-		{"deleted data", "critical data-deleted@n2", func(s fixture) { s.node(2).Disk.Stalled, s.node(2).Disk.Gone = true, "wal/1.wal was deleted" }},
+		{"deleted data", "critical data-deleted@n2 no-spare-voter[2]", func(s fixture) { s.node(2).Disk.Stalled, s.node(2).Disk.Gone = true, "wal/1.wal was deleted" }},
 		{"no inodes", "warning disk-nearly-full@n2", func(s fixture) { s.node(2).Disk.Filling, s.node(2).Disk.LacksInodes = true, true }},
 		{"old operator", "warning operator-stuck[2]", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600})},
 		{"finished operator", "healthy", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600, Result: "done"})},

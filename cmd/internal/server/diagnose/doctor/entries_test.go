@@ -62,6 +62,11 @@ var sections = []section{
 		meaning: "A member sent no report, and no reporting node hears from it.",
 		action:  "Read its log and start it. If it is gone for good, [replace it](lost-disk.md). Resolve `two-generations` first if that is reported too.",
 	}, {
+		code: "no-spare-voter",
+		meaning: "Voters are down, and PD or some regions would lose their quorum with one more. The finding names the members that must keep running, " +
+			"and says when the missing replicas are rebuilt on other members.",
+		action: "Start the members that are down, or [replace](lost-disk.md) them. Run `braid store ok-to-stop` before you stop another.",
+	}, {
 		code:    "no-report",
 		meaning: "A member runs, but its report is missing or incomplete, so the doctor may miss its problems. It may be overloaded.",
 		action:  "Read the error in the finding, and the member's log.",

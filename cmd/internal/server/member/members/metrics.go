@@ -17,6 +17,8 @@ var (
 	descMembers   = prometheus.NewDesc("braid_members", "Members by whether this node reaches them.", []string{"state"}, nil)
 	descRegions   = prometheus.NewDesc("braid_regions", "Regions of the cluster.", nil, nil)
 	descDegraded  = prometheus.NewDesc("braid_regions_underreplicated", "Regions with fewer reachable voters than they should have.", nil, nil)
+	descNoSpare   = prometheus.NewDesc("braid_groups_without_spare_voter", "Raft groups in which a voter is unreachable, and one more failure would cost the quorum.", nil, nil)
+	descRepairDue = prometheus.NewDesc("braid_scheduler_repair_due_seconds", "Time until the replicas of all unreachable members may be rebuilt elsewhere, on PD's leader. It is -1 if no repair is planned.", nil, nil)
 	descMissing   = prometheus.NewDesc("braid_region_missing_voters", "Voters that a region lacks, and what it waits for, on PD's leader.", []string{"region", "reason"}, nil)
 	descReplicas  = prometheus.NewDesc("braid_region_replicas", "Replicas assigned to this node.", nil, nil)
 	descWaiting   = prometheus.NewDesc("braid_placement_waiting_groups", "Raft groups with an unfinished move, merge or membership change, on PD's leader.", nil, nil)
@@ -73,7 +75,7 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	m.finished.Describe(ch)
 	m.rounds.Describe(ch)
 	for _, d := range []*prometheus.Desc{
-		descMembers, descRegions, descDegraded, descMissing, descReplicas, descWaiting, descActive, descPaused, descRunning, descHotSpots, descStoreSize, descStoreLoad,
+		descMembers, descRegions, descDegraded, descNoSpare, descRepairDue, descMissing, descReplicas, descWaiting, descActive, descPaused, descRunning, descHotSpots, descStoreSize, descStoreLoad,
 	} {
 		ch <- d
 	}
@@ -117,6 +119,11 @@ func (m *metrics) collectRegions(ch chan<- prometheus.Metric) {
 		degraded += oneIf(live < want)
 		local += oneIf(assigned)
 	}
+	noSpare := 0
+	for g := range membership.Groups(d) {
+		noSpare += oneIf(len(g.Indispensable(v.Alive)) > 0)
+	}
+	ch <- gauge(descNoSpare, noSpare)
 	ch <- gauge(descRegions, len(d.Regions))
 	ch <- gauge(descDegraded, degraded)
 	ch <- gauge(descReplicas, local)
@@ -125,8 +132,15 @@ func (m *metrics) collectRegions(ch chan<- prometheus.Metric) {
 func (m *metrics) collectScheduler(ch chan<- prometheus.Metric) {
 	m.s.mu.Lock()
 	status, active := m.s.memory.Status()
+	repairDue, repairPlanned := m.s.memory.RepairDue()
 	waits := m.s.waits
 	m.s.mu.Unlock()
+
+	if repairPlanned {
+		ch <- gauge(descRepairDue, repairDue.Seconds())
+	} else if active {
+		ch <- gauge(descRepairDue, -1)
+	}
 
 	waiting := placement.MainWaits(waits)
 	if d := m.s.cfg.Oracle.Directory(); active && d.Cluster != nil {

@@ -1,0 +1,33 @@
+package placement
+
+import (
+	"slices"
+	"time"
+)
+
+// RepairDue returns how long it is until every group with a voter that is down may be repaired, as of the last tick.
+// It returns false if no such repair will begin, as when no other store could take the replicas.
+func (m *Memory) RepairDue() (wait time.Duration, planned bool) {
+	s := m.scheduler
+	if s == nil || s.policy.RepairAfter == 0 || s.dir == nil || s.dir.Cluster.Paused {
+		return 0, false
+	}
+	for _, r := range append([]*regionState{&s.pd}, s.regions...) {
+		if r.Descriptor == nil {
+			continue
+		}
+		voters := r.Voters()
+		hasTarget := func(st *storeState) bool { return st.staying && st.alive && !slices.Contains(voters, st.id) }
+		for _, id := range voters {
+			st := s.storeByID[id]
+			if st == nil || st.alive || !slices.ContainsFunc(s.stores, hasTarget) {
+				continue
+			}
+			planned = true
+			if !st.lost && st.staying {
+				wait = max(wait, st.aliveAt+s.policy.RepairAfter-s.now)
+			}
+		}
+	}
+	return wait, planned
+}
