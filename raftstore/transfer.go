@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -32,13 +33,13 @@ func (s *Store) acquireSnapshot(g *Group) bool {
 	s.out.Lock()
 	_, waits := s.out.waiting[g.cfg.ID]
 	s.out.Unlock()
-	var bytes uint64
+	var size uint64
 	if lacksQuorum && !waits && g.cfg.StateBytes != nil {
-		bytes = g.cfg.StateBytes() // it may read the disk
+		size = g.cfg.StateBytes() // it may read the disk
 	}
 	s.out.Lock()
 	defer s.out.Unlock()
-	return s.out.acquire(g.cfg.ID, lacksQuorum, bytes, time.Now())
+	return s.out.acquire(g.cfg.ID, lacksQuorum, size, time.Now())
 }
 
 func (s *Store) releaseSnapshot() {
@@ -75,7 +76,12 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 		finish(fmt.Errorf("raftstore: no store is known for replica %d", to))
 		return
 	}
-	header := raftwire.AppendMessage([]byte{raftwire.Version}, snap.Message)
+	var header []byte
+	if s.cfg.Transport.TakesCompressedSnapshots(store) {
+		header = append(header, compressedTag)
+		snap.Source.SnapshotSource = compressedSource{snap.Source.SnapshotSource}
+	}
+	header = raftwire.AppendMessage(append(header, raftwire.Version), snap.Message)
 	if !s.task(func() {
 		finish(s.cfg.Transport.SendSnapshot(r.ctx, store, r.id, header, func(w io.Writer) error {
 			return snap.Source.WriteTo(r.ctx, r.throttle(w, s.outRate, s.cfg.SnapshotPacer))
@@ -88,6 +94,7 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 // receiveSnapshot stages an incoming snapshot on the stream's goroutine and hands it to the
 // group.
 func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group raftid.GroupID, header []byte, in io.Reader) error {
+	header, compressed := bytes.CutPrefix(header, []byte{compressedTag})
 	if len(header) == 0 || header[0] != raftwire.Version {
 		return fmt.Errorf("%w: snapshot header", raftwire.ErrMalformed)
 	}
@@ -124,7 +131,11 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 		r.endStaging()
 		return err
 	}
-	if _, err := io.Copy(r.throttle(sink, s.inRate, s.cfg.SnapshotPacer), in); err != nil {
+	in = io.TeeReader(in, r.throttle(io.Discard, s.inRate, s.cfg.SnapshotPacer))
+	if compressed {
+		in = decompress(in)
+	}
+	if _, err := io.Copy(sink, in); err != nil {
 		r.endStaging()
 		s.closeSink(r, sink)
 		return err

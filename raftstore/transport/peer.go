@@ -65,6 +65,8 @@ type peer struct {
 	probeNow, pingNow chan struct{}
 	// greetedFresh is set when a handshake says that the peer has no history, until Recheck.
 	greetedFresh atomic.Bool
+	// takesCompressed is set if the last handshake said that the peer takes compressed snapshots.
+	takesCompressed atomic.Bool
 	// oldIncarnation is the last process of the peer that ran a release before 0.8, or zero.
 	oldIncarnation atomic.Uint64
 
@@ -204,6 +206,11 @@ func (p *peer) handshake(ctx context.Context, conn *grpc.ClientConn, method stri
 	if err := p.checkReply(b); err != nil {
 		return nil, err
 	}
+	header, err := s.Header()
+	if err != nil {
+		return nil, err
+	}
+	p.takesCompressed.Store(len(header.Get(compressedSnapshotsKey)) > 0)
 	return s, nil
 }
 

@@ -74,7 +74,7 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 				return err
 			}
 			defer context.AfterFunc(session, func() { close(disconnected) })()
-			if err := s.SetHeader(metadata.Pairs(resumableKey, "1")); err != nil {
+			if err := s.SetHeader(metadata.Pairs(resumableKey, "1", compressedSnapshotsKey, "1")); err != nil {
 				return err
 			}
 			if err := s.SendMsg(t.hello(p.id)); err != nil {

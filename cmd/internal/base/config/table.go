@@ -116,7 +116,7 @@ var Table = []Flag{
 		value: size(func(c *Config) *int64 { return &c.RegionSplitBytes })},
 	{Name: "disk-headroom-bytes", Kind: Size, decimal: true, Default: "0", Usage: "Free disk space below which NOSPACE is raised (0: a tenth of the disk, at most 1 GiB).",
 		value: size(func(c *Config) *int64 { return &c.DiskHeadroomBytes })},
-	{Name: "region-snapshot-rate", Kind: Size, decimal: true, Default: "67108864", Usage: "Rate limit in bytes per second for sending, and for receiving, replica snapshots; at least 1048576 (0: unlimited).",
+	{Name: "region-snapshot-rate", Kind: Size, decimal: true, Default: "67108864", Usage: "Rate limit in compressed bytes per second for sending, and for receiving, replica snapshots; at least 1048576 (0: unlimited).",
 		value: size(func(c *Config) *int64 { return &c.RegionSnapshotRate })},
 	{Name: "memory-budget-bytes", Kind: Size, decimal: true, Default: "0", Usage: "Memory from which caches, queues and the largest response are sized; at least 268435456. 0 means the cgroup's limit, or else a share of the machine.",
 		value: integer(func(c *Config) *int64 { return &c.MemoryBudgetBytes })},
