@@ -60,6 +60,7 @@ func (res *Result) describe(ctx context.Context, b *backup.Reader, content strin
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d", content, res.Replicas))
 	res.ID = idOf(sum[:])
 	res.addSplitKeys(o.SplitKeys)
+	res.divide(&b.Manifest)
 	return nil
 }
 
@@ -95,11 +96,8 @@ func writeShare(ctx context.Context, b *backup.Reader, w *Writer, o Options, res
 	var files []int
 	done, total := int64(0), int64(len(b.Deleted))
 	for i, r := range b.Ranges {
-		end := len(local)
-		if i+1 < len(b.Ranges) {
-			end = res.RangeOf(b.Ranges[i+1].Start)
-		}
-		if slices.Contains(local[res.RangeOf(r.Start):end], true) {
+		first, end := res.rangesOfFile(&b.Manifest, i)
+		if slices.Contains(local[first:end], true) {
 			files, total = append(files, i), total+r.Records
 		}
 	}

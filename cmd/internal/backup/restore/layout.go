@@ -41,23 +41,12 @@ func Regions(r *datadir.Restored, founders []pdpb.Store, splitKeys [][]byte, rep
 		regions[i].AutoSplit = hasKey(auto, regions[i].Span.Start)
 	}
 	if r.Replicas > 0 {
-		shares := placement.InitialRegions(founders, r.SplitKeys, r.Replicas)
+		shares := sharesOf(r, founders)
 		for i := range regions {
 			regions[i].Peers = slices.Clone(shares[r.RangeOf(regions[i].Span.Start)].Peers)
 		}
 	}
 	return regions
-}
-
-// share reports for each range between SplitKeys whether this member gets a replica of it at bootstrap.
-func (res *Result) share() []bool {
-	local := slices.Repeat([]bool{true}, len(res.SplitKeys)+1)
-	if res.Replicas > 0 {
-		for i, d := range placement.InitialRegions(res.Cluster.Founders, res.SplitKeys, res.Replicas) {
-			_, local[i] = d.PeerOn(res.Cluster.Self)
-		}
-	}
-	return local
 }
 
 func hasKey(sorted [][]byte, key []byte) bool {

@@ -31,9 +31,12 @@ type Restored struct {
 type Origin struct {
 	// Cluster, if set, replaces the initial cluster flags.
 	Cluster *InitialCluster `json:",omitempty"`
-	// Replicas is set if the directory holds only the ranges that placement.InitialRegions assigns to this member
-	// for that number of replicas. The cluster must then bootstrap with exactly that placement.
+	// Replicas is set if the directory holds only this member's share of the ranges, for that number of replicas. The
+	// cluster must then bootstrap with exactly that placement.
 	Replicas int `json:",omitempty"`
+	// Shares has, for each range between SplitKeys, the index of the first of the consecutive founders that hold it.
+	// Without it, the shares are those of placement.InitialRegions.
+	Shares []int `json:",omitempty"`
 	// Recovered says that the directory continues a cluster, whose flags are not those of a first start.
 	Recovered bool `json:",omitempty"`
 	// Term is the Raft term from which a restored, recovered or imported cluster continues. It may keep its id, and Patroni
@@ -84,6 +87,8 @@ const (
 	// shareFormat is for a file with Replicas. A release that ignored the field would serve missing ranges as empty.
 	// It is also for one with AutoSplitKeys, because release 0.1 cannot decode the descriptors of such regions.
 	shareFormat = 2
+	// sizedShareFormat is for a file with Shares, which release 0.8 would ignore with the same result.
+	sizedShareFormat = 3
 )
 
 // ReadRestored returns what a data directory was restored from, nil if it was not.
@@ -107,12 +112,15 @@ func decodeRestored(data []byte) (*Restored, error) {
 	if err := json.Unmarshal(data, &version); err != nil {
 		return nil, err
 	}
-	if version.Format != plainFormat && version.Format != shareFormat {
-		return nil, fmt.Errorf("it has version %d and this binary reads versions 1 to %d: use the binary that wrote it", version.Format, shareFormat)
+	if version.Format < plainFormat || version.Format > sizedShareFormat {
+		return nil, fmt.Errorf("it has version %d and this binary reads versions 1 to %d: use the binary that wrote it", version.Format, sizedShareFormat)
 	}
 	var rec restoredFile
 	if err := json.Unmarshal(data, &rec); err != nil {
 		return nil, err
+	}
+	if n := len(rec.Shares); n > 0 && (n != len(rec.SplitKeys)+1 || slices.Min(rec.Shares) < 0) {
+		return nil, fmt.Errorf("its shares %v do not fit its %d ranges", rec.Shares, len(rec.SplitKeys)+1)
 	}
 	d := pdpb.NewDec(rec.Settings)
 	r := &Restored{Restored: rec.Restored, Settings: d.Settings(), SplitKeys: rec.SplitKeys, AutoSplitKeys: rec.AutoSplitKeys, Origin: rec.Origin}
@@ -124,6 +132,9 @@ func WriteRestored(dir string, r *Restored) error {
 	format := plainFormat
 	if r.Replicas > 0 || len(r.AutoSplitKeys) > 0 {
 		format = shareFormat
+	}
+	if len(r.Shares) > 0 {
+		format = sizedShareFormat
 	}
 	data, err := json.MarshalIndent(restoredFile{format, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.SplitKeys, r.AutoSplitKeys, r.Origin}, "", "  ")
 	if err != nil {
