@@ -41,12 +41,12 @@ ci:
     limit: 45m
   # One short run of each kind of process test. The release check runs these suites whole.
   - name: cases
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPartition$|TestRestartKeepsClients$|TestTxnAllOrNothing$|TestRevokedWatchEnds$|TestKeysOnlyNamesTheLease$' ./suites/cases
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPartition$|TestRestartKeepsClients$|TestTxnAllOrNothing$|TestRevokedWatchEnds$|TestKeysOnlyNamesTheLease$|TestNewestRevision$' ./suites/cases
     skips: network namespaces cannot be made
     limit: 15m
   # With empty caches, most of this step's time goes into building releases.
   - name: membership
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 -run 'TestLifecycle$|TestMoveAndDrain$|TestUpgrade$|TestOldData$|TestOldPeers$' ./suites/membership
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 -run 'TestLifecycle$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeers$' ./suites/membership
     limit: 25m
   - name: recovery
     run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestCommand$' ./suites/recovery
