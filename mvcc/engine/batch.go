@@ -27,6 +27,8 @@ type batch struct {
 	delta totals    // what the batch changes
 	// mixWeight is what the batch adds to the engine's valueMix.
 	mixWeight int64
+	// versionBytes is the size of the keys and values of the versions' records.
+	versionBytes int64
 	// Slots are (Mod, Sub). Batches are normally written in slot order; only one that is not has
 	// to look for a slot it used twice.
 	lastMod, lastSub int64
@@ -135,6 +137,7 @@ func (b *batch) putVersion(v *mvcc.Version) error {
 	op := b.b.SetDeferred(len(key), len(v.Value))
 	copy(op.Key, key)
 	copy(op.Value, v.Value)
+	b.versionBytes += int64(len(key) + len(v.Value))
 	return op.Finish()
 }
 
@@ -185,6 +188,9 @@ func (b *batch) Commit() error {
 	}
 	if err := b.checkSlots(); err != nil {
 		return err
+	}
+	if err := b.e.unflushed.note(b.b, b.versionBytes); err != nil {
+		return fmt.Errorf("engine: batch: %w", err)
 	}
 	if err := b.deleteRepeated(); err != nil {
 		return fmt.Errorf("engine: batch: %w", err)

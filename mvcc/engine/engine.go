@@ -171,8 +171,9 @@ type Engine struct {
 	fatal       chan struct{} // closed after the first fatal error
 	fatalErr    error         // set before that
 
-	installs installs // keeps GC away from spans that are being replaced
-	mix      valueMix
+	installs  installs // keeps GC away from spans that are being replaced
+	mix       valueMix
+	unflushed unflushed
 
 	rewriting sync.Mutex // held by a chunk of MVCC GC or of the migration, from its reads to its commit
 	migration migration
@@ -213,6 +214,7 @@ func Open(o Options) (*Engine, error) {
 	e.Reclaimer = &Reclaimer{engine: e, separation: newSeparation()}
 	e.o.FS = timedFS{withSpace(needed, o.Space), &e.diskOps}
 	e.pressure.growing.Store(true)
+	e.unflushed.stride = sampleStride(o.MemTableBytes)
 	e.pacer = newPacer(o.MemTableBytes, func() bool { return o.MayPace != nil && o.MayPace() && !e.spaceIsShort() })
 	e.notify.init(e.onNotify)
 	e.popt = e.pebbleOptions()
@@ -306,7 +308,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 					e.fail(fmt.Errorf("engine: background work: %w", err))
 				}
 			},
-			FlushBegin:         func(pebble.FlushInfo) { e.pacer.flushBegan() },
+			FlushBegin:         e.onFlushBegin,
 			FlushEnd:           e.onFlushEnd,
 			BlobFileRewriteEnd: e.onBlobRewrite,
 			CompactionBegin:    func(c pebble.CompactionInfo) { e.Reclaimer.separation.compactionBegan(c, e.spaceIsShort()) },

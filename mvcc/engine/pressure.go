@@ -108,11 +108,17 @@ func (e *Engine) growth(m *pebble.Metrics) {
 	}
 }
 
+func (e *Engine) onFlushBegin(pebble.FlushInfo) {
+	e.pacer.flushBegan()
+	e.unflushed.flushBegan()
+}
+
 func (e *Engine) onFlushEnd(info pebble.FlushInfo) {
 	if info.Err == nil {
 		e.notify.flushed.Store(true)
 		e.pacer.flushEnded()
 		e.mix.age()
+		e.unflushed.flushEnded()
 	}
 	e.notify.kick()
 }

@@ -17,16 +17,20 @@ const (
 )
 
 // SpanBytes estimates what the versions of a span take on the disk, old ones included. The estimates of all spans add up to
-// about that of the store. What was not flushed yet does not count.
+// about that of the store. What was not flushed yet counts as it will afterwards.
 func (e *Engine) SpanBytes(span mvcc.Span) (uint64, error) {
-	n, err := e.spanBytes(span)
-	if err != nil {
+	lower, upper := appendUserLower(nil, span), appendUserUpper(nil, span)
+	keys, all := e.unflushed.between(lower, upper)
+	fresh, freshErr := e.sizeOnceFlushed(keys, upper)
+	flushed, err := e.flushedBytes(span, int64(len(keys))*e.unflushed.stride, int64(all)*e.unflushed.stride)
+	if err := errors.Join(freshErr, err); err != nil {
 		return 0, fmt.Errorf("engine: size of %v: %w", span, err)
 	}
-	return n, nil
+	return flushed + fresh, nil
 }
 
-func (e *Engine) spanBytes(span mvcc.Span) (uint64, error) {
+// flushedBytes estimates the size of a span in tables, given the logical bytes of the span and of the store in memtables.
+func (e *Engine) flushedBytes(span mvcc.Span, spanUnflushed, allUnflushed int64) (uint64, error) {
 	lower, upper := appendUserLower(nil, span), appendUserUpper(nil, span)
 	blocks, err := e.db.EstimateDiskUsage(lower, upper)
 	if err != nil || blocks == 0 {
@@ -52,6 +56,6 @@ func (e *Engine) spanBytes(span mvcc.Span) (uint64, error) {
 	}
 	// The span is taken to compress as well as the store.
 	all, err := e.db.EstimateDiskUsage([]byte{spaceUser}, []byte{spaceUser + 1})
-	share := float64(logical) / float64(max(e.LogicalBytes(), 1))
+	share := float64(max(logical-spanUnflushed, 0)) / float64(max(e.LogicalBytes()-allUnflushed, 1))
 	return min(blocks, uint64(share*float64(all))), err
 }

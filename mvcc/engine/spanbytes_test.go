@@ -47,3 +47,32 @@ func TestSpanSizesAddUp(t *testing.T) {
 		succeeds(t, e.Close())
 	}
 }
+
+// A replica that got its data by a snapshot has it in tables, while the others may still have it in memory.
+func TestSpanSizeIsTheSameBeforeAndAfterAFlush(t *testing.T) {
+	const keys, valueBytes = 3000, 3000
+	for _, randomBytes := range []int{valueBytes / 6, valueBytes} {
+		e, err := Open(Options{Dir: "db", FS: vfs.NewMem()})
+		succeeds(t, err)
+		random := rand.NewChaCha8([32]byte{})
+		for i := range keys {
+			value, mod := make([]byte, valueBytes), mvcc.Revision(i+2)
+			_, _ = random.Read(value[:randomBytes]) // never fails
+			key := fmt.Appendf(nil, "%c/%06d", "acc"[i%3], i)
+			commitVersions(t, e, mvcc.Version{Key: key, Mod: mod, Create: mod, Version: 1, Value: value})
+		}
+		size := func(prefix string) uint64 {
+			n, err := e.SpanBytes(mvcc.Span{Start: []byte(prefix + "/"), End: []byte(prefix + "0")})
+			succeeds(t, err)
+			return n
+		}
+		before := map[string]uint64{"a": size("a"), "b": size("b"), "c": size("c")}
+		succeeds(t, e.Flush())
+		for prefix, got := range before {
+			if want := size(prefix); got < want*85/100 || got > want*115/100 {
+				t.Errorf("%d random bytes in each value: span %s has %d bytes before the flush, and %d after it", randomBytes, prefix, got, want)
+			}
+		}
+		succeeds(t, e.Close())
+	}
+}
