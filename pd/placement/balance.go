@@ -3,6 +3,8 @@ package placement
 import (
 	"cmp"
 	"slices"
+
+	"braid/raftstore/raftid"
 )
 
 // targetsMax bounds the targets that are considered for one source.
@@ -15,9 +17,32 @@ func (s *scheduler) ranked(d dimension) []*storeState {
 	return stores
 }
 
+// balancingWaitsFor says what comes before the balancing of replicas, or returns "". Until that is done the stores'
+// shares are not final, so a replica that moved now might have to move again.
+func (s *scheduler) balancingWaitsFor() string {
+	if s.grownTick != 0 && s.tick-s.grownTick < joinTicks {
+		return "further new members"
+	}
+	if slices.ContainsFunc(s.stores, func(st *storeState) bool { return st.spares && st.staying }) {
+		return "a promoted learner's replicas"
+	}
+	want := s.votersWanted(raftid.FirstRegion)
+	for _, r := range s.regions {
+		kept := 0
+		for _, st := range r.voters {
+			kept += boolToInt(st.staying && !st.lost)
+		}
+		// A region that cannot get its replica holds up nothing. Balancing may be what makes room for it.
+		if kept < want && r.leader != nil && slices.ContainsFunc(s.stores, func(st *storeState) bool { return s.accepts(st, r, diskCritical) }) {
+			return "regions that need a new replica"
+		}
+	}
+	return ""
+}
+
 // balanceReplicas moves replicas from stores above their share of load or bytes to stores below it.
 func (s *scheduler) balanceReplicas() {
-	if !s.settled() {
+	if !s.settled() || s.balancingWaitsFor() != "" {
 		return
 	}
 	for _, d := range replicaDimensions {

@@ -59,6 +59,8 @@ const (
 	// WaitNoSpace takes the place of those two, if the plan has a scheduler's statistics.
 	WaitNoSpace = "the target store has no disk space for a copy"
 	WaitNoStore = "no running store can take a replica"
+	// WaitReplacement lasts until the repair of the member that was replaced would have begun.
+	WaitReplacement = "waiting for the replacement of a member to start"
 )
 
 // MainWaits returns one wait for each group: the last that needs an operator, or else the last.
@@ -246,8 +248,11 @@ func (p *planner) explainShortfall(g *pdpb.Descriptor, o *goal) {
 	if o.move.To != 0 && !p.alive[o.move.To] {
 		p.wait(g, o.move.To, "the target store is down")
 	}
+	for _, store := range o.awaited {
+		p.wait(g, store, WaitReplacement)
+	}
 	draining := slices.ContainsFunc(o.voters, func(s raftid.StoreID) bool { return p.members[s].Draining })
-	if len(o.voters) < o.want || draining && slices.ContainsFunc(p.voting, func(m *pdpb.Member) bool { return !m.Draining && !slices.Contains(o.voters, m.ID) }) {
+	if len(o.voters)+len(o.awaited) < o.want || draining && slices.ContainsFunc(p.voting, func(m *pdpb.Member) bool { return !m.Draining && !slices.Contains(o.voters, m.ID) }) {
 		p.wait(g, 0, WaitNoStore)
 	}
 }

@@ -65,6 +65,11 @@ func checkRemoval(l *layout, id raftid.StoreID) error {
 			return fmt.Errorf("%w: member %s is still leaving", pdpb.RefusedUnhealthy, m.ID)
 		}
 	}
+	return l.checkGroupsOf(id)
+}
+
+// checkGroupsOf checks that the groups of a leaving member can do without it.
+func (l *layout) checkGroupsOf(id raftid.StoreID) error {
 	for g := range membership.Groups(l.dir) {
 		if !slices.Contains(g.Voters(), id) {
 			continue

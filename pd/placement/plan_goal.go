@@ -22,28 +22,33 @@ type View struct {
 
 // layout indexes a View for choosing stores.
 type layout struct {
-	dir     *order.Directory
-	members map[raftid.StoreID]*pdpb.Member
-	alive   map[raftid.StoreID]bool
-	// regions counts each store's region replicas, including those that earlier goals have assigned to it.
-	regions  map[raftid.StoreID]int
+	dir      *order.Directory
+	members  map[raftid.StoreID]*pdpb.Member
+	alive    map[raftid.StoreID]bool
+	regions  map[raftid.StoreID]int // each store's region replicas
 	voting   []*pdpb.Member
 	learners []raftid.StoreID // started learner members
 	// excluded are the members that should hold no voter.
 	excluded map[raftid.StoreID]bool
 	moves    map[raftid.GroupID]pdpb.Move
+	// replacements are the members that come first for the replicas of dead ones.
+	replacements map[raftid.StoreID]bool
 
 	scheduler *scheduler                          // may be nil
 	reports   map[raftid.GroupID]pdpb.GroupReport // may be nil
 	// kept is what each store's voters weigh, without those that earlier goals have dropped. It is nil until needed.
 	kept    map[raftid.StoreID]float64
-	choices *partnerChoices // likewise
+	choices *partnerChoices            // likewise
+	held    map[raftid.StoreID]float64 // likewise; see holdings
 }
 
 func newLayout(v View) *layout {
 	l := &layout{
 		dir: v.Directory, members: map[raftid.StoreID]*pdpb.Member{}, alive: map[raftid.StoreID]bool{}, regions: map[raftid.StoreID]int{},
-		excluded: map[raftid.StoreID]bool{}, moves: map[raftid.GroupID]pdpb.Move{},
+		excluded: map[raftid.StoreID]bool{}, moves: map[raftid.GroupID]pdpb.Move{}, replacements: map[raftid.StoreID]bool{},
+	}
+	for _, r := range membership.Replacements(l.dir.Cluster) {
+		l.replacements[r.New] = true
 	}
 	for _, m := range l.dir.Cluster.Moves {
 		l.moves[m.Group] = m
@@ -80,6 +85,21 @@ func (l *layout) follow(s *scheduler) {
 	}
 }
 
+// holdings returns what each store's region replicas weigh, with those that earlier goals have assigned to it.
+func (l *layout) holdings() map[raftid.StoreID]float64 {
+	if l.held == nil {
+		l.held = map[raftid.StoreID]float64{}
+		for i := range l.dir.Regions {
+			r := &l.dir.Regions[i]
+			weight := l.weigh(r)
+			for _, p := range r.Peers {
+				l.held[p.Store] += weight
+			}
+		}
+	}
+	return l.held
+}
+
 // steady is a quick test that a group is at its goal.
 func (l *layout) steady(g *pdpb.Descriptor) bool {
 	limit := membership.VotersMax(l.dir, g.ID)
@@ -101,7 +121,8 @@ func OnLearners(dir *order.Directory, voting int, group raftid.GroupID) bool {
 type goal struct {
 	// voters are fewer than want when no running store can take the missing replicas.
 	voters   []raftid.StoreID
-	want     int // N1's count
+	want     int              // N1's count
+	awaited  []raftid.StoreID // replacements that will be the missing voters, once they run
 	learners []raftid.StoreID
 	move     pdpb.Move
 }
@@ -160,53 +181,67 @@ func (l *layout) goal(g *pdpb.Descriptor) goal {
 	for len(o.voters) > o.want {
 		o.voters = l.dropSurplus(g, o.voters)
 	}
-	for len(o.voters) < o.want {
-		store := l.nextVoter(g, &o)
-		if store == 0 {
+	for vacancies := l.vacancies(g, o.want); len(o.voters)+len(o.awaited) < o.want; vacancies-- {
+		m := l.nextVoter(g, &o, vacancies > 0)
+		if m == nil {
 			break
 		}
-		o.voters = append(o.voters, store)
-		if _, present := g.PeerOn(store); !present {
-			l.regions[store]++
+		_, present := g.PeerOn(m.ID)
+		if l.awaits(m) && !slices.Contains(g.Voters(), m.ID) {
+			o.awaited = append(o.awaited, m.ID)
+		} else {
+			o.voters = append(o.voters, m.ID)
+		}
+		if !present {
+			l.holdings()[m.ID] += l.weigh(g)
 		}
 	}
 	return o
 }
 
-// nextVoter returns the best store that is not among a goal's voters, or zero.
-func (l *layout) nextVoter(g *pdpb.Descriptor, o *goal) (best raftid.StoreID) {
+// nextVoter returns the best member that a goal does not have yet, or nil. For a vacancy, a replacement is preferred to
+// other stores without a replica, even if it has yet to start.
+func (l *layout) nextVoter(g *pdpb.Descriptor, o *goal, vacancy bool) (best *pdpb.Member) {
 	if m := l.members[o.move.To]; m != nil && m.CanVote() && len(o.voters) == o.want-1 && !slices.Contains(o.voters, m.ID) &&
 		l.preference(g, m, o.move) == preferMoveTarget {
-		return m.ID // saves the search in the most common case
+		return m // saves the search in the most common case
 	}
 	choices, weight := l.partnerChoicesFor(g), l.weigh(g)
 	var companions []*storeState
 	if choices != nil {
 		companions = choices.states(o.voters)
 	}
-	var bestRank [5]int
-	for _, m := range l.voting {
-		preference := l.preference(g, m, o.move)
-		if preference == unusable || slices.Contains(o.voters, m.ID) {
+	var bestRank [6]float64
+	for i := range l.dir.Cluster.Members {
+		m := &l.dir.Cluster.Members[i]
+		preference, down := unusable, !l.alive[m.ID]
+		if m.CanVote() {
+			preference = l.preference(g, m, o.move)
+		}
+		if preference == unusable && vacancy && l.awaits(m) {
+			preference, down = preferEmpty, false
+		}
+		if preference == unusable || slices.Contains(o.voters, m.ID) || slices.Contains(o.awaited, m.ID) {
 			continue
 		}
-		strangers := 0
-		if choices != nil {
-			strangers = choices.strangers(m.ID, weight, companions)
+		replaces, strangers := vacancy && l.replacements[m.ID], 0
+		if choices != nil && !replaces {
+			strangers = choices.strangers(m.ID, l.holdings()[m.ID]+weight, companions)
 		}
-		rank := [5]int{int(preference), boolToInt(!l.alive[m.ID]), l.drawbacks(m.ID, o.voters), strangers, l.regions[m.ID]}
-		if best == 0 || slices.Compare(rank[:], bestRank[:]) < 0 {
-			best, bestRank = m.ID, rank
+		rank := [6]float64{
+			float64(preference), oneIf(down), float64(l.drawbacks(m.ID, o.voters)), oneIf(!replaces), float64(strangers), l.holdings()[m.ID],
+		}
+		if best == nil || slices.Compare(rank[:], bestRank[:]) < 0 {
+			best, bestRank = m, rank
 		}
 	}
-	if choices != nil && best != 0 {
-		if _, present := g.PeerOn(best); present {
-			weight = 0 // counted already
-		}
-		choices.choose(best, weight, companions)
+	if choices != nil && best != nil {
+		choices.choose(best.ID, companions)
 	}
 	return best
 }
+
+func oneIf(b bool) float64 { return float64(boolToInt(b)) }
 
 // drawbacks ranks a store as a companion of some voters. Worst is a stalled learner or no disk space, then a shared
 // zone, then little disk space.
@@ -231,7 +266,7 @@ func (l *layout) drawbacks(store raftid.StoreID, voters []raftid.StoreID) int {
 func (l *layout) keeps(o *goal, store raftid.StoreID) bool {
 	m := l.members[store]
 	return slices.Contains(o.voters, store) || slices.Contains(o.learners, store) || store == o.move.To ||
-		m != nil && m.CanVote() && len(o.voters) < o.want
+		m != nil && m.CanVote() && (len(o.voters) < o.want || l.hasSpares(m))
 }
 
 func (l *layout) liveQuorum(voters []raftid.StoreID) bool {

@@ -9,9 +9,7 @@ import (
 // removals and a higher replica setting.
 type partnerChoices struct {
 	scheduler *scheduler
-	// bytes is what each store's replicas weigh, with those that earlier goals have assigned to it.
-	bytes map[raftid.StoreID]float64
-	limit float64 // beyond which a partner has no preference
+	limit     float64 // beyond which a partner has no preference
 }
 
 // partnerChoicesFor returns nil if partners have no say in a group's voters.
@@ -23,15 +21,10 @@ func (l *layout) partnerChoicesFor(g *pdpb.Descriptor) *partnerChoices {
 	if l.choices != nil {
 		return l.choices
 	}
-	l.choices = &partnerChoices{scheduler: s, bytes: map[raftid.StoreID]float64{}}
+	l.choices = &partnerChoices{scheduler: s}
 	var total float64
 	for i := range l.dir.Regions {
-		r := &l.dir.Regions[i]
-		weight := l.weigh(r)
-		total += weight
-		for _, p := range r.Peers {
-			l.choices.bytes[p.Store] += weight
-		}
+		total += l.weigh(&l.dir.Regions[i])
 	}
 	l.choices.limit = (1 + partnerBand) * total * float64(s.partners.replicas) / float64(s.partners.members)
 	return l.choices
@@ -46,18 +39,17 @@ func (c *partnerChoices) states(stores []raftid.StoreID) (known []*storeState) {
 	return known
 }
 
-// strangers returns how many of the voters are not a store's partners, or more than all if the replica would overfill it.
-func (c *partnerChoices) strangers(store raftid.StoreID, weight float64, voters []*storeState) int {
+// strangers returns how many of the voters are not a store's partners, or more than all if it would hold too much.
+func (c *partnerChoices) strangers(store raftid.StoreID, held float64, voters []*storeState) int {
 	st := c.scheduler.storeByID[store]
-	if st == nil || c.bytes[store]+weight > c.limit {
+	if st == nil || held > c.limit {
 		return len(voters) + 1
 	}
 	return c.scheduler.partners.strangers(st, voters, nil)
 }
 
 // choose makes the goals of other regions prefer the same partners. The scheduler's next tick counts them anew.
-func (c *partnerChoices) choose(store raftid.StoreID, weight float64, voters []*storeState) {
-	c.bytes[store] += weight
+func (c *partnerChoices) choose(store raftid.StoreID, voters []*storeState) {
 	if st := c.scheduler.storeByID[store]; st != nil {
 		st.addShared(voters, nil, 1)
 	}

@@ -72,6 +72,7 @@ const (
 	transferTicks  = 5   // for a leadership transfer, and between two of one region
 	refineTicks    = 7   // without an operator before a region is split because none can move
 	nextKeyTicks   = 4   // for the next key of a split into many parts
+	joinTicks      = 10  // after a member has joined, for others that were started with it; etcd's checks admit them 5 s apart
 	splitTicks     = 30  // for a split
 	retryTicks     = 60  // before a region that could not be split is tried again, and at most until leaders gather again
 	stallTicks     = 120 // without progress before a learner is dropped (K3), and until its store is chosen again

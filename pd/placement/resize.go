@@ -55,12 +55,11 @@ func (l *layout) dropSurplus(g *pdpb.Descriptor, voters []raftid.StoreID) []raft
 	}
 	report := l.reports[g.ID]
 	rank := func(store raftid.StoreID) []float64 {
-		one := func(b bool) float64 { return float64(boolToInt(b)) }
 		follows := store != report.Leader
 		crowding, full := l.crowdingOf(store, voters)
 		return []float64{
-			one(!l.alive[store]), one(follows || g.ID != raftid.PDGroup), float64(crowding), one(!report.Peer(store).Copy),
-			one(full), l.kept[store], one(follows),
+			oneIf(!l.alive[store]), oneIf(follows || g.ID != raftid.PDGroup), float64(crowding), oneIf(!report.Peer(store).Copy),
+			oneIf(full), l.kept[store], oneIf(follows),
 		}
 	}
 	victim := slices.MaxFunc(voters, func(a, b raftid.StoreID) int { return slices.Compare(rank(a), rank(b)) })
@@ -98,15 +97,15 @@ func (s *scheduler) warmingUp() bool {
 	return s != nil && s.tick <= staleTicks && slices.ContainsFunc(s.stores, func(st *storeState) bool { return st.alive && !st.fresh })
 }
 
-// Room is the scheduler's estimate of the space that more replicas need.
+// Room is the scheduler's estimate of the space that new replicas need.
 type Room struct {
 	// Needed is the size of the new replicas, and Lacking that of those which fit nowhere.
 	Needed, Lacking uint64
 }
 
-// Room places the replicas that a higher setting would add, largest first, without filling a disk or quota so far
-// that replicas would move away again. It returns false while it lacks the statistics.
-func (m *Memory) Room(replicas int) (room Room, known bool) {
+// Room places the replicas that are missing with a replica setting and without some stores, largest first, and fills no
+// disk or quota so far that replicas would move away again. It returns false while it lacks the statistics.
+func (m *Memory) Room(replicas int, leaving ...raftid.StoreID) (room Room, known bool) {
 	s := m.scheduler
 	if s == nil || s.warmingUp() {
 		return Room{}, false
@@ -115,8 +114,10 @@ func (m *Memory) Room(replicas int) (room Room, known bool) {
 	for _, r := range s.regions {
 		unsized += boolToInt(!r.sized())
 	}
-	stores := s.usableStores()
-	if 8*unsized >= len(s.regions) || len(stores) < replicas {
+	leaves := func(st *storeState) bool { return slices.Contains(leaving, st.id) }
+	stores := slices.DeleteFunc(s.usableStores(), leaves)
+	unknown := slices.ContainsFunc(s.stores, func(st *storeState) bool { return st.staying && st.alive && !st.fresh && !leaves(st) })
+	if 8*unsized >= len(s.regions) || unknown || len(leaving) == 0 && len(stores) < replicas {
 		return Room{}, false
 	}
 	added := map[*storeState]float64{}
@@ -124,7 +125,8 @@ func (m *Memory) Room(replicas int) (room Room, known bool) {
 		after := func(st *storeState) float64 { return st.fullness(added[st] + float64(r.bytes)) }
 		targets := slices.DeleteFunc(slices.Clone(stores), func(st *storeState) bool { return slices.Contains(r.voters, st) })
 		slices.SortStableFunc(targets, func(a, b *storeState) int { return cmp.Compare(after(a), after(b)) })
-		for _, st := range targets[:max(0, replicas-len(r.voters))] {
+		missing := replicas - len(slices.DeleteFunc(slices.Clone(r.voters), leaves))
+		for _, st := range targets[:max(0, min(missing, len(targets)))] {
 			if room.Needed += r.bytes; after(st) > diskFull {
 				room.Lacking += max(1, r.bytes)
 			} else {

@@ -28,6 +28,7 @@ type scheduler struct {
 	latest     float64 // the same, in the last tick
 	fading     bool    // the load has fallen far below that average
 	pressed    bool    // load counts, because a store is under pressure
+	grownTick  int     // when a store last began to take replicas, or zero
 	unsettled  int     // regions whose load or size is unknown or about to change
 
 	balance    [numDimensions]imbalance
@@ -91,6 +92,7 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 		s.repair()
 		s.spreadZones()
 		s.relieveDisks()
+		adoptSpares(s)
 		s.splitRegions()
 		s.placeLeaders()
 		s.balanceReplicas()

@@ -201,7 +201,7 @@ func (s *scheduler) refine(d dimension) {
 	if s.tick-s.busyTick < refineTicks {
 		return // regions that rest may yet move
 	}
-	if limitedByClients(stores) {
+	if limitedByClients(stores) || s.balancingWaitsFor() != "" {
 		return
 	}
 	if d == leaderCount && stores[0].pressure.saturatedRecently() {

@@ -50,7 +50,8 @@ type storeState struct {
 	deferred               map[uint64]float32
 
 	aliveAt    time.Duration
-	avoidUntil int // a tick, after a learner stalled here
+	avoidUntil int  // a tick, after a learner stalled here
+	spares     bool // its learner replicas date from its time as a learner member, and some may still become voters
 	pressure   pressure
 	clients    clientLoad
 	standing   reportedStanding
@@ -194,6 +195,7 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 		st.alive, st.fresh = false, false // unless it is still a member
 	}
 	known, zones := s.storeByID, map[string]int{"": 0}
+	inheritDowntime(s.dir.Cluster, known)
 	s.stores, s.storeByID = s.stores[:0], make(map[raftid.StoreID]*storeState, len(known))
 	for _, m := range s.dir.Cluster.Members {
 		st := known[m.ID]
@@ -207,7 +209,12 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 		} else {
 			st.standing.catchingUp = true // its last report may still count as fresh when it returns
 		}
-		st.staying = m.CanVote() && !m.Draining
+		staying := m.CanVote() && !m.Draining
+		if staying && !st.staying && s.tick > 1 {
+			s.grownTick = s.tick
+		}
+		st.staying = staying
+		st.spares = m.State == pdpb.MemberLearner || st.spares && staying && st.alive && !s.paused()
 		st.fresh = st.alive && st.generation > 0 && s.tick-st.reportedTick <= staleTicks
 		st.lost = s.policy.RepairAfter > 0 && s.now-st.aliveAt >= s.policy.RepairAfter
 		if _, ok := zones[st.zoneName]; !ok {
@@ -272,7 +279,7 @@ func (s *scheduler) trackPeers(r *regionState, d *pdpb.Descriptor, want int) {
 		case p.Role == pdpb.Voter || p.Role == pdpb.Incoming:
 			r.voters = append(r.voters, st)
 			r.regular = r.regular && p.Role == pdpb.Voter && st.staying
-		case p.Role == pdpb.Demoting || st.staying: // a learner member's replica may stay as it is for ever
+		case p.Role == pdpb.Demoting || st.staying && !st.spares: // a learner member's replica may stay as it is for ever
 			r.regular = false
 		}
 	}

@@ -18,14 +18,15 @@ import (
 // world simulates placement: descriptors, sizes and noisy load, without Raft or data. Store 1 leads pd.
 type world struct {
 	*model
-	policy   Policy
-	term     uint64
-	rng      *rand.Rand
-	regions  map[raftid.GroupID]*simRegion
-	nextID   raftid.GroupID
-	stores   map[raftid.StoreID]*statspb.StoreStats // zone, disk capacity and CPU
-	done     [numOperatorKinds]int
-	copyRate float64 // bytes per second
+	policy      Policy
+	term        uint64
+	rng         *rand.Rand
+	regions     map[raftid.GroupID]*simRegion
+	nextID      raftid.GroupID
+	stores      map[raftid.StoreID]*statspb.StoreStats // zone, disk capacity and CPU
+	done        [numOperatorKinds]int
+	copyRate    float64 // bytes per second
+	copiedBytes uint64  // of the regions that got a learner
 	// slowest, if set, serves half of its writes. The others catch up at twice their rate.
 	slowest raftid.GroupID
 	// clients, if set, returns the requests per second that a store's own clients make.
@@ -116,6 +117,7 @@ func (w *world) carryOut(r Round) {
 		}
 		if w.executeOn(w.descriptor(s.Group), s); s.Change.Kind == pdpb.AddLearner && s.Group != raftid.PDGroup {
 			x := w.regions[s.Group]
+			w.copiedBytes += x.bytes
 			x.copiedAt = w.now + time.Duration(float64(x.bytes)/w.copyRate*float64(time.Second))
 		}
 	}
