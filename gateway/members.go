@@ -17,7 +17,8 @@ import (
 
 // Membership changes the cluster's members. A method returns once Cluster.Members shows the change
 // on this node, or with a pdpb.Refusal if it changed nothing. A change may complete after ctx has
-// ended. Peer URLs arrive validated and sorted. A method must call router.CheckPermit before it changes anything.
+// ended. Peer URLs arrive validated and sorted. A method must call router.CheckPermit before it changes anything,
+// and may call router.Progress to outlast the request timeout.
 type Membership interface {
 	AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error)
 	PromoteMember(ctx context.Context, id uint64) error
@@ -25,12 +26,9 @@ type Membership interface {
 	RemoveMember(ctx context.Context, id uint64) error
 }
 
-// peerURLBytesMax bounds one member's URLs, because the member table is sent and stored whole.
-const peerURLBytesMax = 4 << 10
-
 func parsePeerURLs(list []string) ([]string, error) {
 	urls, err := types.NewURLs(list)
-	if err != nil || len(strings.Join(list, ",")) > peerURLBytesMax {
+	if err != nil || !pdpb.PeerURLsFit(list) {
 		return nil, rpctypes.ErrGRPCMemberBadURLs
 	}
 	return urls.StringSlice(), nil
@@ -115,7 +113,7 @@ func (c *clusterServer) change(ctx context.Context, do func(context.Context, Mem
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	rctx, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
+	rctx, cancel := router.WithIdleTimeout(ctx, cfg.RequestTimeout)
 	defer cancel()
 	if err := do(rctx, cfg.Membership); err != nil {
 		return nil, toStatus(timeUp(err, rctx, ctx))

@@ -60,6 +60,12 @@ type Member struct {
 	Draining bool
 }
 
+// peerURLBytesMax bounds one member's URLs, because the member table is sent and stored whole.
+const peerURLBytesMax = 4 << 10
+
+// PeerURLsFit reports whether a request may give a member these URLs.
+func PeerURLsFit(urls []string) bool { return len(strings.Join(urls, ",")) <= peerURLBytesMax }
+
 // CanVote reports whether the member counts toward the number of voters that groups should have (N1).
 func (m *Member) CanVote() bool {
 	return !m.Leaving && (m.State == MemberVoter || m.State == MemberPromoting && m.Started)

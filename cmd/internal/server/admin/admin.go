@@ -20,6 +20,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
+	"braid/pd/placement"
 	"braid/raftstore/raftid"
 	"braid/region/host"
 )
@@ -40,6 +41,9 @@ type Placement interface {
 	MergeRegions(ctx context.Context, left, right uint64) error
 	CancelMerge(ctx context.Context, region uint64) error
 	DrainStore(ctx context.Context, store uint64, drain bool) error
+	ReplaceStore(ctx context.Context, old raftid.StoreID, peerURLs []string) (pdpb.Member, error)
+	StartRemovals(context.Context, []raftid.StoreID) error
+	ContinueRemovals(context.Context, []raftid.StoreID) (waiting string, err error)
 	SetReplicas(ctx context.Context, replicas int) (previous int, err error)
 	EnsurePDVoter(context.Context, raftid.StoreID) error
 	// Convert reports false if the cluster was in multi-group mode already.
@@ -100,7 +104,7 @@ func toStatus(err error) error {
 		code = codes.DeadlineExceeded
 	case errors.Is(err, ErrNotFound), errors.Is(err, pdpb.RefusedNotFound), errors.Is(err, pdpb.RefusedNoRegion):
 		code = codes.NotFound
-	case errors.Is(err, ErrRefused), errors.As(err, new(pdpb.Refusal)):
+	case errors.Is(err, ErrRefused), errors.As(err, new(pdpb.Refusal)), errors.As(err, new(placement.Denial)):
 		code = codes.FailedPrecondition
 	case errors.Is(err, ErrUnavailable):
 		code = codes.Unavailable

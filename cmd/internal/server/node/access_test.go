@@ -126,6 +126,8 @@ var accessRows = []accessRow{
 	{adminService + "MergeRegions", `{"left":99}`, rootUser, false},
 	{adminService + "CancelMerge", `{}`, rootUser, false},
 	{adminService + "DrainStore", `{"store":99}`, rootUser, false},
+	{adminService + "ReplaceStore", `{"store":99}`, rootUser, false},
+	{adminService + "RemoveStores", `{"stores":[99]}`, rootUser, false},
 	{adminService + "PauseScheduler", `{"resume":true}`, rootUser, false},
 	{adminService + "SetRegionReplicas", `{"replicas":4}`, rootUser, false},
 	{adminService + "SchedulerStatus", `{}`, rootUser, false},

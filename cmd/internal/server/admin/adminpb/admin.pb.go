@@ -1416,6 +1416,206 @@ func (*DrainStoreResponse) Descriptor() ([]byte, []int) {
 	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{23}
 }
 
+type ReplaceStoreRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Store         uint64                 `protobuf:"varint,1,opt,name=store,proto3" json:"store,omitempty"`
+	PeerUrls      []string               `protobuf:"bytes,2,rep,name=peer_urls,json=peerUrls,proto3" json:"peer_urls,omitempty"` // of the new member; empty: those of the dead one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplaceStoreRequest) Reset() {
+	*x = ReplaceStoreRequest{}
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplaceStoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplaceStoreRequest) ProtoMessage() {}
+
+func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplaceStoreRequest.ProtoReflect.Descriptor instead.
+func (*ReplaceStoreRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ReplaceStoreRequest) GetStore() uint64 {
+	if x != nil {
+		return x.Store
+	}
+	return 0
+}
+
+func (x *ReplaceStoreRequest) GetPeerUrls() []string {
+	if x != nil {
+		return x.PeerUrls
+	}
+	return nil
+}
+
+type ReplaceStoreResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Store         uint64                 `protobuf:"varint,1,opt,name=store,proto3" json:"store,omitempty"` // the new member
+	PeerUrls      []string               `protobuf:"bytes,2,rep,name=peer_urls,json=peerUrls,proto3" json:"peer_urls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplaceStoreResponse) Reset() {
+	*x = ReplaceStoreResponse{}
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplaceStoreResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplaceStoreResponse) ProtoMessage() {}
+
+func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplaceStoreResponse.ProtoReflect.Descriptor instead.
+func (*ReplaceStoreResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ReplaceStoreResponse) GetStore() uint64 {
+	if x != nil {
+		return x.Store
+	}
+	return 0
+}
+
+func (x *ReplaceStoreResponse) GetPeerUrls() []string {
+	if x != nil {
+		return x.PeerUrls
+	}
+	return nil
+}
+
+type RemoveStoresRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stores        []uint64               `protobuf:"varint,1,rep,packed,name=stores,proto3" json:"stores,omitempty"`
+	Continue      bool                   `protobuf:"varint,2,opt,name=continue,proto3" json:"continue,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveStoresRequest) Reset() {
+	*x = RemoveStoresRequest{}
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveStoresRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveStoresRequest) ProtoMessage() {}
+
+func (x *RemoveStoresRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveStoresRequest.ProtoReflect.Descriptor instead.
+func (*RemoveStoresRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *RemoveStoresRequest) GetStores() []uint64 {
+	if x != nil {
+		return x.Stores
+	}
+	return nil
+}
+
+func (x *RemoveStoresRequest) GetContinue() bool {
+	if x != nil {
+		return x.Continue
+	}
+	return false
+}
+
+type RemoveStoresResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Waiting       string                 `protobuf:"bytes,1,opt,name=waiting,proto3" json:"waiting,omitempty"` // why the next removal is refused for now
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveStoresResponse) Reset() {
+	*x = RemoveStoresResponse{}
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveStoresResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveStoresResponse) ProtoMessage() {}
+
+func (x *RemoveStoresResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveStoresResponse.ProtoReflect.Descriptor instead.
+func (*RemoveStoresResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *RemoveStoresResponse) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
+}
+
 type ClusterStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1424,7 +1624,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[24]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1436,7 +1636,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[24]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1449,7 +1649,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{24}
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{28}
 }
 
 type ClusterStatusResponse struct {
@@ -1472,7 +1672,7 @@ type ClusterStatusResponse struct {
 
 func (x *ClusterStatusResponse) Reset() {
 	*x = ClusterStatusResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[25]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1684,7 @@ func (x *ClusterStatusResponse) String() string {
 func (*ClusterStatusResponse) ProtoMessage() {}
 
 func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[25]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1697,7 @@ func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStatusResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{25}
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ClusterStatusResponse) GetClusterVersion() uint32 {
@@ -1596,7 +1796,7 @@ type WaitCount struct {
 
 func (x *WaitCount) Reset() {
 	*x = WaitCount{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[26]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1608,7 +1808,7 @@ func (x *WaitCount) String() string {
 func (*WaitCount) ProtoMessage() {}
 
 func (x *WaitCount) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[26]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1621,7 +1821,7 @@ func (x *WaitCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCount.ProtoReflect.Descriptor instead.
 func (*WaitCount) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{26}
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WaitCount) GetStore() uint64 {
@@ -1658,7 +1858,7 @@ type VoterCounts struct {
 
 func (x *VoterCounts) Reset() {
 	*x = VoterCounts{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[27]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1670,7 +1870,7 @@ func (x *VoterCounts) String() string {
 func (*VoterCounts) ProtoMessage() {}
 
 func (x *VoterCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[27]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1683,7 +1883,7 @@ func (x *VoterCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VoterCounts.ProtoReflect.Descriptor instead.
 func (*VoterCounts) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{27}
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *VoterCounts) GetPerRegion() uint32 {
@@ -1733,7 +1933,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[28]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1745,7 +1945,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[28]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1758,7 +1958,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{28}
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StoreStatus) GetId() uint64 {
@@ -1852,7 +2052,7 @@ type StoreDisk struct {
 
 func (x *StoreDisk) Reset() {
 	*x = StoreDisk{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[29]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1864,7 +2064,7 @@ func (x *StoreDisk) String() string {
 func (*StoreDisk) ProtoMessage() {}
 
 func (x *StoreDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[29]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1877,7 +2077,7 @@ func (x *StoreDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreDisk.ProtoReflect.Descriptor instead.
 func (*StoreDisk) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{29}
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StoreDisk) GetLogicalBytes() uint64 {
@@ -1929,7 +2129,7 @@ type MoveStatus struct {
 
 func (x *MoveStatus) Reset() {
 	*x = MoveStatus{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[30]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1941,7 +2141,7 @@ func (x *MoveStatus) String() string {
 func (*MoveStatus) ProtoMessage() {}
 
 func (x *MoveStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[30]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1954,7 +2154,7 @@ func (x *MoveStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveStatus.ProtoReflect.Descriptor instead.
 func (*MoveStatus) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{30}
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MoveStatus) GetRegion() uint64 {
@@ -2007,7 +2207,7 @@ type ConvertRequest struct {
 
 func (x *ConvertRequest) Reset() {
 	*x = ConvertRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[31]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2219,7 @@ func (x *ConvertRequest) String() string {
 func (*ConvertRequest) ProtoMessage() {}
 
 func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[31]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2232,7 @@ func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertRequest.ProtoReflect.Descriptor instead.
 func (*ConvertRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{31}
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{35}
 }
 
 type ConvertResponse struct {
@@ -2045,7 +2245,7 @@ type ConvertResponse struct {
 
 func (x *ConvertResponse) Reset() {
 	*x = ConvertResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[32]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2057,7 +2257,7 @@ func (x *ConvertResponse) String() string {
 func (*ConvertResponse) ProtoMessage() {}
 
 func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[32]
+	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2070,7 +2270,7 @@ func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertResponse.ProtoReflect.Descriptor instead.
 func (*ConvertResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{32}
+	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ConvertResponse) GetConverted() bool {
@@ -2180,7 +2380,18 @@ const file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x11DrainStoreRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\x04R\x05store\x12\x12\n" +
 	"\x04undo\x18\x02 \x01(\bR\x04undo\"\x14\n" +
-	"\x12DrainStoreResponse\"\x16\n" +
+	"\x12DrainStoreResponse\"H\n" +
+	"\x13ReplaceStoreRequest\x12\x14\n" +
+	"\x05store\x18\x01 \x01(\x04R\x05store\x12\x1b\n" +
+	"\tpeer_urls\x18\x02 \x03(\tR\bpeerUrls\"I\n" +
+	"\x14ReplaceStoreResponse\x12\x14\n" +
+	"\x05store\x18\x01 \x01(\x04R\x05store\x12\x1b\n" +
+	"\tpeer_urls\x18\x02 \x03(\tR\bpeerUrls\"I\n" +
+	"\x13RemoveStoresRequest\x12\x16\n" +
+	"\x06stores\x18\x01 \x03(\x04R\x06stores\x12\x1a\n" +
+	"\bcontinue\x18\x02 \x01(\bR\bcontinue\"0\n" +
+	"\x14RemoveStoresResponse\x12\x18\n" +
+	"\awaiting\x18\x01 \x01(\tR\awaiting\"\x16\n" +
 	"\x14ClusterStatusRequest\"\xd6\x04\n" +
 	"\x15ClusterStatusResponse\x12'\n" +
 	"\x0fcluster_version\x18\x01 \x01(\rR\x0eclusterVersion\x12'\n" +
@@ -2240,7 +2451,7 @@ const file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x03lag\x18\x06 \x01(\x04R\x03lag\"\x10\n" +
 	"\x0eConvertRequest\"/\n" +
 	"\x0fConvertResponse\x12\x1c\n" +
-	"\tconverted\x18\x01 \x01(\bR\tconverted2\xa5\v\n" +
+	"\tconverted\x18\x01 \x01(\bR\tconverted2\xdb\f\n" +
 	"\x05Admin\x12V\n" +
 	"\vListRegions\x12\".braid.admin.v1.ListRegionsRequest\x1a#.braid.admin.v1.ListRegionsResponse\x12_\n" +
 	"\x0eTransferRegion\x12%.braid.admin.v1.TransferRegionRequest\x1a&.braid.admin.v1.TransferRegionResponse\x12V\n" +
@@ -2255,7 +2466,9 @@ const file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc = "" +
 	"\fMergeRegions\x12#.braid.admin.v1.MergeRegionsRequest\x1a$.braid.admin.v1.MergeRegionsResponse\x12V\n" +
 	"\vCancelMerge\x12\".braid.admin.v1.CancelMergeRequest\x1a#.braid.admin.v1.CancelMergeResponse\x12S\n" +
 	"\n" +
-	"DrainStore\x12!.braid.admin.v1.DrainStoreRequest\x1a\".braid.admin.v1.DrainStoreResponse\x12\\\n" +
+	"DrainStore\x12!.braid.admin.v1.DrainStoreRequest\x1a\".braid.admin.v1.DrainStoreResponse\x12Y\n" +
+	"\fReplaceStore\x12#.braid.admin.v1.ReplaceStoreRequest\x1a$.braid.admin.v1.ReplaceStoreResponse\x12Y\n" +
+	"\fRemoveStores\x12#.braid.admin.v1.RemoveStoresRequest\x1a$.braid.admin.v1.RemoveStoresResponse\x12\\\n" +
 	"\rClusterStatus\x12$.braid.admin.v1.ClusterStatusRequest\x1a%.braid.admin.v1.ClusterStatusResponse\x12_\n" +
 	"\x0ePauseScheduler\x12%.braid.admin.v1.PauseSchedulerRequest\x1a&.braid.admin.v1.PauseSchedulerResponse\x12h\n" +
 	"\x11SetRegionReplicas\x12(.braid.admin.v1.SetRegionReplicasRequest\x1a).braid.admin.v1.SetRegionReplicasResponse\x12b\n" +
@@ -2276,7 +2489,7 @@ func file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_cmd_internal_server_admin_adminpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_cmd_internal_server_admin_adminpb_admin_proto_goTypes = []any{
 	(Peer_Role)(0),                    // 0: braid.admin.v1.Peer.Role
 	(*ListRegionsRequest)(nil),        // 1: braid.admin.v1.ListRegionsRequest
@@ -2303,26 +2516,30 @@ var file_cmd_internal_server_admin_adminpb_admin_proto_goTypes = []any{
 	(*MergeStatus)(nil),               // 22: braid.admin.v1.MergeStatus
 	(*DrainStoreRequest)(nil),         // 23: braid.admin.v1.DrainStoreRequest
 	(*DrainStoreResponse)(nil),        // 24: braid.admin.v1.DrainStoreResponse
-	(*ClusterStatusRequest)(nil),      // 25: braid.admin.v1.ClusterStatusRequest
-	(*ClusterStatusResponse)(nil),     // 26: braid.admin.v1.ClusterStatusResponse
-	(*WaitCount)(nil),                 // 27: braid.admin.v1.WaitCount
-	(*VoterCounts)(nil),               // 28: braid.admin.v1.VoterCounts
-	(*StoreStatus)(nil),               // 29: braid.admin.v1.StoreStatus
-	(*StoreDisk)(nil),                 // 30: braid.admin.v1.StoreDisk
-	(*MoveStatus)(nil),                // 31: braid.admin.v1.MoveStatus
-	(*ConvertRequest)(nil),            // 32: braid.admin.v1.ConvertRequest
-	(*ConvertResponse)(nil),           // 33: braid.admin.v1.ConvertResponse
-	(*Wait)(nil),                      // 34: braid.admin.v1.Wait
-	(*CopyProgress)(nil),              // 35: braid.admin.v1.CopyProgress
-	(*Backlog)(nil),                   // 36: braid.admin.v1.Backlog
-	(*PauseSchedulerRequest)(nil),     // 37: braid.admin.v1.PauseSchedulerRequest
-	(*SetRegionReplicasRequest)(nil),  // 38: braid.admin.v1.SetRegionReplicasRequest
-	(*SchedulerStatusRequest)(nil),    // 39: braid.admin.v1.SchedulerStatusRequest
-	(*ExplainRegionRequest)(nil),      // 40: braid.admin.v1.ExplainRegionRequest
-	(*PauseSchedulerResponse)(nil),    // 41: braid.admin.v1.PauseSchedulerResponse
-	(*SetRegionReplicasResponse)(nil), // 42: braid.admin.v1.SetRegionReplicasResponse
-	(*SchedulerStatusResponse)(nil),   // 43: braid.admin.v1.SchedulerStatusResponse
-	(*ExplainRegionResponse)(nil),     // 44: braid.admin.v1.ExplainRegionResponse
+	(*ReplaceStoreRequest)(nil),       // 25: braid.admin.v1.ReplaceStoreRequest
+	(*ReplaceStoreResponse)(nil),      // 26: braid.admin.v1.ReplaceStoreResponse
+	(*RemoveStoresRequest)(nil),       // 27: braid.admin.v1.RemoveStoresRequest
+	(*RemoveStoresResponse)(nil),      // 28: braid.admin.v1.RemoveStoresResponse
+	(*ClusterStatusRequest)(nil),      // 29: braid.admin.v1.ClusterStatusRequest
+	(*ClusterStatusResponse)(nil),     // 30: braid.admin.v1.ClusterStatusResponse
+	(*WaitCount)(nil),                 // 31: braid.admin.v1.WaitCount
+	(*VoterCounts)(nil),               // 32: braid.admin.v1.VoterCounts
+	(*StoreStatus)(nil),               // 33: braid.admin.v1.StoreStatus
+	(*StoreDisk)(nil),                 // 34: braid.admin.v1.StoreDisk
+	(*MoveStatus)(nil),                // 35: braid.admin.v1.MoveStatus
+	(*ConvertRequest)(nil),            // 36: braid.admin.v1.ConvertRequest
+	(*ConvertResponse)(nil),           // 37: braid.admin.v1.ConvertResponse
+	(*Wait)(nil),                      // 38: braid.admin.v1.Wait
+	(*CopyProgress)(nil),              // 39: braid.admin.v1.CopyProgress
+	(*Backlog)(nil),                   // 40: braid.admin.v1.Backlog
+	(*PauseSchedulerRequest)(nil),     // 41: braid.admin.v1.PauseSchedulerRequest
+	(*SetRegionReplicasRequest)(nil),  // 42: braid.admin.v1.SetRegionReplicasRequest
+	(*SchedulerStatusRequest)(nil),    // 43: braid.admin.v1.SchedulerStatusRequest
+	(*ExplainRegionRequest)(nil),      // 44: braid.admin.v1.ExplainRegionRequest
+	(*PauseSchedulerResponse)(nil),    // 45: braid.admin.v1.PauseSchedulerResponse
+	(*SetRegionReplicasResponse)(nil), // 46: braid.admin.v1.SetRegionReplicasResponse
+	(*SchedulerStatusResponse)(nil),   // 47: braid.admin.v1.SchedulerStatusResponse
+	(*ExplainRegionResponse)(nil),     // 48: braid.admin.v1.ExplainRegionResponse
 }
 var file_cmd_internal_server_admin_adminpb_admin_proto_depIdxs = []int32{
 	3,  // 0: braid.admin.v1.ListRegionsResponse.regions:type_name -> braid.admin.v1.Region
@@ -2330,15 +2547,15 @@ var file_cmd_internal_server_admin_adminpb_admin_proto_depIdxs = []int32{
 	0,  // 2: braid.admin.v1.Peer.role:type_name -> braid.admin.v1.Peer.Role
 	11, // 3: braid.admin.v1.PDStatusResponse.stores:type_name -> braid.admin.v1.Store
 	11, // 4: braid.admin.v1.PDStatusResponse.removed_stores:type_name -> braid.admin.v1.Store
-	29, // 5: braid.admin.v1.ClusterStatusResponse.stores:type_name -> braid.admin.v1.StoreStatus
-	31, // 6: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
-	34, // 7: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
+	33, // 5: braid.admin.v1.ClusterStatusResponse.stores:type_name -> braid.admin.v1.StoreStatus
+	35, // 6: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
+	38, // 7: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
 	22, // 8: braid.admin.v1.ClusterStatusResponse.merges:type_name -> braid.admin.v1.MergeStatus
-	28, // 9: braid.admin.v1.ClusterStatusResponse.voter_counts:type_name -> braid.admin.v1.VoterCounts
-	35, // 10: braid.admin.v1.ClusterStatusResponse.progress:type_name -> braid.admin.v1.CopyProgress
-	27, // 11: braid.admin.v1.ClusterStatusResponse.wait_counts:type_name -> braid.admin.v1.WaitCount
-	30, // 12: braid.admin.v1.StoreStatus.disk:type_name -> braid.admin.v1.StoreDisk
-	36, // 13: braid.admin.v1.StoreStatus.incoming:type_name -> braid.admin.v1.Backlog
+	32, // 9: braid.admin.v1.ClusterStatusResponse.voter_counts:type_name -> braid.admin.v1.VoterCounts
+	39, // 10: braid.admin.v1.ClusterStatusResponse.progress:type_name -> braid.admin.v1.CopyProgress
+	31, // 11: braid.admin.v1.ClusterStatusResponse.wait_counts:type_name -> braid.admin.v1.WaitCount
+	34, // 12: braid.admin.v1.StoreStatus.disk:type_name -> braid.admin.v1.StoreDisk
+	40, // 13: braid.admin.v1.StoreStatus.incoming:type_name -> braid.admin.v1.Backlog
 	1,  // 14: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
 	5,  // 15: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
 	7,  // 16: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
@@ -2349,30 +2566,34 @@ var file_cmd_internal_server_admin_adminpb_admin_proto_depIdxs = []int32{
 	18, // 21: braid.admin.v1.Admin.MergeRegions:input_type -> braid.admin.v1.MergeRegionsRequest
 	20, // 22: braid.admin.v1.Admin.CancelMerge:input_type -> braid.admin.v1.CancelMergeRequest
 	23, // 23: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
-	25, // 24: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
-	37, // 25: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
-	38, // 26: braid.admin.v1.Admin.SetRegionReplicas:input_type -> braid.admin.v1.SetRegionReplicasRequest
-	39, // 27: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
-	40, // 28: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
-	32, // 29: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
-	2,  // 30: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
-	6,  // 31: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
-	8,  // 32: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
-	10, // 33: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
-	13, // 34: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
-	15, // 35: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
-	17, // 36: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
-	19, // 37: braid.admin.v1.Admin.MergeRegions:output_type -> braid.admin.v1.MergeRegionsResponse
-	21, // 38: braid.admin.v1.Admin.CancelMerge:output_type -> braid.admin.v1.CancelMergeResponse
-	24, // 39: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
-	26, // 40: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
-	41, // 41: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
-	42, // 42: braid.admin.v1.Admin.SetRegionReplicas:output_type -> braid.admin.v1.SetRegionReplicasResponse
-	43, // 43: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
-	44, // 44: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
-	33, // 45: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
-	30, // [30:46] is the sub-list for method output_type
-	14, // [14:30] is the sub-list for method input_type
+	25, // 24: braid.admin.v1.Admin.ReplaceStore:input_type -> braid.admin.v1.ReplaceStoreRequest
+	27, // 25: braid.admin.v1.Admin.RemoveStores:input_type -> braid.admin.v1.RemoveStoresRequest
+	29, // 26: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
+	41, // 27: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
+	42, // 28: braid.admin.v1.Admin.SetRegionReplicas:input_type -> braid.admin.v1.SetRegionReplicasRequest
+	43, // 29: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
+	44, // 30: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
+	36, // 31: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
+	2,  // 32: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
+	6,  // 33: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
+	8,  // 34: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
+	10, // 35: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
+	13, // 36: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
+	15, // 37: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
+	17, // 38: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
+	19, // 39: braid.admin.v1.Admin.MergeRegions:output_type -> braid.admin.v1.MergeRegionsResponse
+	21, // 40: braid.admin.v1.Admin.CancelMerge:output_type -> braid.admin.v1.CancelMergeResponse
+	24, // 41: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
+	26, // 42: braid.admin.v1.Admin.ReplaceStore:output_type -> braid.admin.v1.ReplaceStoreResponse
+	28, // 43: braid.admin.v1.Admin.RemoveStores:output_type -> braid.admin.v1.RemoveStoresResponse
+	30, // 44: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
+	45, // 45: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
+	46, // 46: braid.admin.v1.Admin.SetRegionReplicas:output_type -> braid.admin.v1.SetRegionReplicasResponse
+	47, // 47: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
+	48, // 48: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
+	37, // 49: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
+	32, // [32:50] is the sub-list for method output_type
+	14, // [14:32] is the sub-list for method input_type
 	14, // [14:14] is the sub-list for extension type_name
 	14, // [14:14] is the sub-list for extension extendee
 	0,  // [0:14] is the sub-list for field type_name
@@ -2384,14 +2605,14 @@ func file_cmd_internal_server_admin_adminpb_admin_proto_init() {
 		return
 	}
 	file_cmd_internal_server_admin_adminpb_scheduler_proto_init()
-	file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[29].OneofWrappers = []any{}
+	file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[33].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc), len(file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   33,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -32,6 +32,8 @@ const (
 	Admin_MergeRegions_FullMethodName      = "/braid.admin.v1.Admin/MergeRegions"
 	Admin_CancelMerge_FullMethodName       = "/braid.admin.v1.Admin/CancelMerge"
 	Admin_DrainStore_FullMethodName        = "/braid.admin.v1.Admin/DrainStore"
+	Admin_ReplaceStore_FullMethodName      = "/braid.admin.v1.Admin/ReplaceStore"
+	Admin_RemoveStores_FullMethodName      = "/braid.admin.v1.Admin/RemoveStores"
 	Admin_ClusterStatus_FullMethodName     = "/braid.admin.v1.Admin/ClusterStatus"
 	Admin_PauseScheduler_FullMethodName    = "/braid.admin.v1.Admin/PauseScheduler"
 	Admin_SetRegionReplicas_FullMethodName = "/braid.admin.v1.Admin/SetRegionReplicas"
@@ -68,6 +70,12 @@ type AdminClient interface {
 	CancelMerge(ctx context.Context, in *CancelMergeRequest, opts ...grpc.CallOption) (*CancelMergeResponse, error)
 	// DrainStore starts or stops moving all replicas off a store.
 	DrainStore(ctx context.Context, in *DrainStoreRequest, opts ...grpc.CallOption) (*DrainStoreResponse, error)
+	// ReplaceStore adds a member with a new id in place of a dead one, and starts to remove that. It
+	// returns once both are replicated. Repeating it finds the same new member.
+	ReplaceStore(ctx context.Context, in *ReplaceStoreRequest, opts ...grpc.CallOption) (*ReplaceStoreResponse, error)
+	// RemoveStores checks that the cluster can do without some members, and starts to drain them.
+	// Further calls, with continue, remove them as they become empty.
+	RemoveStores(ctx context.Context, in *RemoveStoresRequest, opts ...grpc.CallOption) (*RemoveStoresResponse, error)
 	// ClusterStatus describes the stores and unfinished moves as the answering node knows them.
 	ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error)
 	// PauseScheduler stops or resumes automatic placement. It returns once the setting is replicated.
@@ -192,6 +200,26 @@ func (c *adminClient) DrainStore(ctx context.Context, in *DrainStoreRequest, opt
 	return out, nil
 }
 
+func (c *adminClient) ReplaceStore(ctx context.Context, in *ReplaceStoreRequest, opts ...grpc.CallOption) (*ReplaceStoreResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReplaceStoreResponse)
+	err := c.cc.Invoke(ctx, Admin_ReplaceStore_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) RemoveStores(ctx context.Context, in *RemoveStoresRequest, opts ...grpc.CallOption) (*RemoveStoresResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveStoresResponse)
+	err := c.cc.Invoke(ctx, Admin_RemoveStores_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ClusterStatusResponse)
@@ -280,6 +308,12 @@ type AdminServer interface {
 	CancelMerge(context.Context, *CancelMergeRequest) (*CancelMergeResponse, error)
 	// DrainStore starts or stops moving all replicas off a store.
 	DrainStore(context.Context, *DrainStoreRequest) (*DrainStoreResponse, error)
+	// ReplaceStore adds a member with a new id in place of a dead one, and starts to remove that. It
+	// returns once both are replicated. Repeating it finds the same new member.
+	ReplaceStore(context.Context, *ReplaceStoreRequest) (*ReplaceStoreResponse, error)
+	// RemoveStores checks that the cluster can do without some members, and starts to drain them.
+	// Further calls, with continue, remove them as they become empty.
+	RemoveStores(context.Context, *RemoveStoresRequest) (*RemoveStoresResponse, error)
 	// ClusterStatus describes the stores and unfinished moves as the answering node knows them.
 	ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error)
 	// PauseScheduler stops or resumes automatic placement. It returns once the setting is replicated.
@@ -333,6 +367,12 @@ func (UnimplementedAdminServer) CancelMerge(context.Context, *CancelMergeRequest
 }
 func (UnimplementedAdminServer) DrainStore(context.Context, *DrainStoreRequest) (*DrainStoreResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DrainStore not implemented")
+}
+func (UnimplementedAdminServer) ReplaceStore(context.Context, *ReplaceStoreRequest) (*ReplaceStoreResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReplaceStore not implemented")
+}
+func (UnimplementedAdminServer) RemoveStores(context.Context, *RemoveStoresRequest) (*RemoveStoresResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveStores not implemented")
 }
 func (UnimplementedAdminServer) ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClusterStatus not implemented")
@@ -553,6 +593,42 @@ func _Admin_DrainStore_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_ReplaceStore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReplaceStoreRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ReplaceStore(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ReplaceStore_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ReplaceStore(ctx, req.(*ReplaceStoreRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_RemoveStores_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveStoresRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).RemoveStores(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_RemoveStores_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).RemoveStores(ctx, req.(*RemoveStoresRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_ClusterStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ClusterStatusRequest)
 	if err := dec(in); err != nil {
@@ -707,6 +783,14 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DrainStore",
 			Handler:    _Admin_DrainStore_Handler,
+		},
+		{
+			MethodName: "ReplaceStore",
+			Handler:    _Admin_ReplaceStore_Handler,
+		},
+		{
+			MethodName: "RemoveStores",
+			Handler:    _Admin_RemoveStores_Handler,
 		},
 		{
 			MethodName: "ClusterStatus",

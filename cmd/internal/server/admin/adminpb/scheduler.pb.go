@@ -1065,6 +1065,7 @@ func (*HoldRegionResponse) Descriptor() ([]byte, []int) {
 type ReplicaRoomRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replicas      uint32                 `protobuf:"varint,1,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	WithoutStores []uint64               `protobuf:"varint,2,rep,packed,name=without_stores,json=withoutStores,proto3" json:"without_stores,omitempty"` // that are to be removed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1106,11 +1107,19 @@ func (x *ReplicaRoomRequest) GetReplicas() uint32 {
 	return 0
 }
 
+func (x *ReplicaRoomRequest) GetWithoutStores() []uint64 {
+	if x != nil {
+		return x.WithoutStores
+	}
+	return nil
+}
+
 type ReplicaRoomResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Known         bool                   `protobuf:"varint,1,opt,name=known,proto3" json:"known,omitempty"` // false while the scheduler lacks statistics
 	NeededBytes   uint64                 `protobuf:"varint,2,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
 	LackingBytes  uint64                 `protobuf:"varint,3,opt,name=lacking_bytes,json=lackingBytes,proto3" json:"lacking_bytes,omitempty"`
+	WithoutStores bool                   `protobuf:"varint,4,opt,name=without_stores,json=withoutStores,proto3" json:"without_stores,omitempty"` // those of the request were left out; release 0.8 ignores them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1164,6 +1173,13 @@ func (x *ReplicaRoomResponse) GetLackingBytes() uint64 {
 		return x.LackingBytes
 	}
 	return 0
+}
+
+func (x *ReplicaRoomResponse) GetWithoutStores() bool {
+	if x != nil {
+		return x.WithoutStores
+	}
+	return false
 }
 
 var File_cmd_internal_server_admin_adminpb_scheduler_proto protoreflect.FileDescriptor
@@ -1251,13 +1267,15 @@ const file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc = "" +
 	" \x03(\tR\areasons\"+\n" +
 	"\x11HoldRegionRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\"\x14\n" +
-	"\x12HoldRegionResponse\"0\n" +
+	"\x12HoldRegionResponse\"W\n" +
 	"\x12ReplicaRoomRequest\x12\x1a\n" +
-	"\breplicas\x18\x01 \x01(\rR\breplicas\"s\n" +
+	"\breplicas\x18\x01 \x01(\rR\breplicas\x12%\n" +
+	"\x0ewithout_stores\x18\x02 \x03(\x04R\rwithoutStores\"\x9a\x01\n" +
 	"\x13ReplicaRoomResponse\x12\x14\n" +
 	"\x05known\x18\x01 \x01(\bR\x05known\x12!\n" +
 	"\fneeded_bytes\x18\x02 \x01(\x04R\vneededBytes\x12#\n" +
-	"\rlacking_bytes\x18\x03 \x01(\x04R\flackingBytesB)Z'braid/cmd/internal/server/admin/adminpbb\x06proto3"
+	"\rlacking_bytes\x18\x03 \x01(\x04R\flackingBytes\x12%\n" +
+	"\x0ewithout_stores\x18\x04 \x01(\bR\rwithoutStoresB)Z'braid/cmd/internal/server/admin/adminpbb\x06proto3"
 
 var (
 	file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescOnce sync.Once

@@ -8,6 +8,8 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/admin/adminpb"
 	"braid/pd/pdpb"
+	"braid/pd/placement"
+	"braid/raftstore/raftid"
 )
 
 // roomRetry is the pause before a scheduler that lacks statistics is asked again.
@@ -26,12 +28,14 @@ func (s *Service) SetReplicas(ctx context.Context, replicas int) (previous int, 
 }
 
 // checkRoom asks the scheduler, which alone knows the sizes of all regions.
-func (s *Service) checkRoom(ctx context.Context, replicas int) error {
+func (s *Service) checkRoom(ctx context.Context, req *adminpb.ReplicaRoomRequest) error {
 	for {
-		room, err := askScheduler(ctx, s, &replicaRoomCall, &adminpb.ReplicaRoomRequest{Replicas: uint32(replicas)})
+		room, err := askScheduler(ctx, s, &replicaRoomCall, req)
 		switch {
 		case err != nil:
 			return err
+		case len(req.WithoutStores) > 0 && !room.WithoutStores:
+			return placement.Denial("the leader of the placement group runs an older release, which cannot check the room; finish the upgrade first")
 		case room.LackingBytes > 0:
 			return fmt.Errorf("%w: they would take %.1f MiB, of which %.1f MiB do not fit; see braid scheduler status",
 				pdpb.RefusedNoRoom, float64(room.NeededBytes)/(1<<20), float64(room.LackingBytes)/(1<<20))
@@ -47,6 +51,10 @@ func (s *Service) checkRoom(ctx context.Context, replicas int) error {
 func (s *Service) localRoom(_ context.Context, req *adminpb.ReplicaRoomRequest) (*adminpb.ReplicaRoomResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	room, known := s.memory.Room(int(req.Replicas))
-	return &adminpb.ReplicaRoomResponse{Known: known, NeededBytes: room.Needed, LackingBytes: room.Lacking}, nil
+	var leaving []raftid.StoreID
+	for _, id := range req.WithoutStores {
+		leaving = append(leaving, raftid.StoreID(id))
+	}
+	room, known := s.memory.Room(int(req.Replicas), leaving...)
+	return &adminpb.ReplicaRoomResponse{Known: known, NeededBytes: room.Needed, LackingBytes: room.Lacking, WithoutStores: true}, nil
 }

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/base/task"
+	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/server/member/join"
 	"braid/pd/membership"
 	"braid/pd/order"
@@ -67,7 +68,7 @@ func (s *Service) RemoveMember(ctx context.Context, id uint64) error {
 	if err := s.submit(ctx, cmd); err != nil {
 		return err
 	}
-	return await(ctx, func() bool { return s.cfg.Peers.Table().IsRemoved(cmd.Member) })
+	return s.awaitRemoval(ctx, cmd.Member)
 }
 
 // DrainStore starts or ends the draining of a store. It does not wait for replicas to move.
@@ -202,7 +203,7 @@ func (s *Service) check(ctx context.Context, v placement.View, cmd *pdpb.Command
 		return err
 	}
 	if cmd.Kind == pdpb.SetReplicas && cmd.Replicas > v.Directory.Cluster.Replicas {
-		return s.checkRoom(ctx, cmd.Replicas)
+		return s.checkRoom(ctx, &adminpb.ReplicaRoomRequest{Replicas: uint32(cmd.Replicas)})
 	}
 	return nil
 }
