@@ -34,7 +34,8 @@ func TestCopiesAreCompressed(t *testing.T) {
 
 	move(leader.Name, left.Name, spare.Name)
 	checkCopy()
-	received := tc.Value(tc.Metric(bounds.Context(t), spare.ClientURL(), "etcd_network_peer_received_bytes_total"))(t)
+	series := fmt.Sprintf("etcd_network_peer_received_bytes_total{From=%q}", c.id(leader))
+	received := tc.Value(tc.Metric(bounds.Context(t), spare.ClientURL(), series))(t)
 	if received > keys*valueBytes/4 {
 		t.Errorf("%s received %.0f bytes for %d bytes of repetitive values", spare.Name, received, keys*valueBytes)
 	}
