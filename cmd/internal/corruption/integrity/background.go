@@ -26,7 +26,7 @@ const (
 	pollMax = time.Minute
 	// retryMax bounds the pause before a comparison that settled nothing is repeated.
 	retryMax = time.Hour
-	// settlePauses is how many RetryPauses a new copy waits for the comparison of its move, which then covers it.
+	// settlePauses is how many RetryPauses a new copy waits for its promotion, and a pass for the one before it.
 	settlePauses = 2
 	// flushEvery bounds the outcomes that a crash loses.
 	flushEvery = 10 * time.Minute
@@ -56,10 +56,12 @@ func (c *Checker) runPeriodic(ctx context.Context) {
 	}
 }
 
-// runFollowUps compares new copies, and regions with a difference until it is gone.
+// runFollowUps compares new copies, and regions with a difference until it is gone. A copy waits until it votes,
+// because its move compares it before that, and a second comparison would halve the speed of all moves.
 func (c *Checker) runFollowUps(ctx context.Context) {
 	p := pass{Checker: c, rest: followUpRest, due: func(_ *host.Replica, d *pdpb.Descriptor, s rangeState) bool {
-		return s.difference != "" || c.cfg.Interval > 0 && s.trust == integritypb.Trust_COPIED && c.votersUp(d)
+		newVoter := s.trust == integritypb.Trust_COPIED && !d.HasRole(c.cfg.Peers.Self, pdpb.Learner)
+		return s.difference != "" || c.cfg.Interval > 0 && newVoter && c.votersUp(d)
 	}}
 	for task.Sleep(ctx, settlePauses*c.cfg.RetryPause) == nil {
 		result := p.run(ctx)
@@ -68,7 +70,7 @@ func (c *Checker) runFollowUps(ctx context.Context) {
 		}
 		select {
 		case <-c.cfg.Ledger.changed:
-		case <-time.After(pollMax): // a voter may have returned
+		case <-time.After(pollMax): // a voter may have returned, or a copy may have been promoted
 		case <-ctx.Done():
 		}
 	}

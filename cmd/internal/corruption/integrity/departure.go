@@ -63,6 +63,19 @@ func (c *Checker) AdmitChange(ctx context.Context, change pdpb.PeerChange) error
 	}
 }
 
+// Comparing reports whether a step of a region's move waits for a comparison that has not ended.
+func (c *Checker) Comparing(region pdpb.RegionID) bool {
+	s := &c.departures
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for change, d := range s.checks {
+		if change.Group == region && d.expires.IsZero() {
+			return true
+		}
+	}
+	return false
+}
+
 // checkDeparture objects only to a difference. What cannot be compared must not keep a region from being repaired.
 func (c *Checker) checkDeparture(ctx context.Context, d *pdpb.Descriptor, change pdpb.PeerChange) error {
 	x, err := c.compare(ctx, d, 0)
