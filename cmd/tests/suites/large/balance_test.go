@@ -70,29 +70,27 @@ func checkEven(what string, values []float64, nodes int) error {
 
 // growUnderSteadyLoad requires that growth evens out bytes and leaders, costs the clients little, and then ends.
 func (s *stage) growUnderSteadyLoad() {
-	load := s.startSteadyLoad()
-	defer load.stop()
+	load := s.steady
 	s.settle()
 	dealt := make([]float64, grownNodes)
 	for i := range s.regions() {
 		dealt[i%grownNodes]++
 	}
-	if deviation(dealt) > tolerance {
-		s.t.Fatalf("%.0f regions are too few to spread evenly over %d nodes; raise -scale or lower -region-mib", total(dealt), grownNodes)
+	divisible := deviation(dealt) <= tolerance
+	if !divisible {
+		s.miss("balance is not judged, since %.0f regions are too few for %d nodes; raise -scale or lower -region-mib", total(dealt), grownNodes)
 	}
 	calm := time.Now()
 	s.doing("measuring the latency before growth")
 	tc.Must(s.t, proc.Wait(s.ctx, baselineTime))
 
 	began := time.Now()
-	// Clients that stayed on the founders would earn those a smaller share of the leaders.
-	s.addMembers(func() { load.client.SetEndpoints(tc.URLs(s.c.Nodes...)...) })
+	s.addMembers()
 	balanced := s.scheduler.lastBusy
-	s.note("time until balanced", balanced.Sub(began).Seconds(), "s")
 	mebibytes, leaders := holdings(s.c)
 	s.note("bytes, furthest from the mean", 100*deviation(mebibytes), "%")
 	s.note("leaders, furthest from the mean", 100*deviation(leaders), "%")
-	if err := errors.Join(checkEven("MiB", mebibytes, grownNodes), checkEven("leaders", leaders, grownNodes)); err != nil {
+	if err := errors.Join(checkEven("MiB", mebibytes, grownNodes), checkEven("leaders", leaders, grownNodes)); err != nil && divisible {
 		s.t.Error(err)
 	}
 
@@ -103,7 +101,7 @@ func (s *stage) growUnderSteadyLoad() {
 		s.t.Errorf("the scheduler had started %d operators when it settled, and %d after another %v", started, s.scheduler.started, *quiet)
 	}
 
-	s.verifySteadyLoad(load, false)
+	load.stop()
 	before, during := load.p99(calm, began), load.p99(began, balanced)
 	s.note("put p99 before", 1000*before.Seconds(), "ms")
 	s.note("put p99 during the moves", 1000*during.Seconds(), "ms")

@@ -121,21 +121,53 @@ func (s *stage) restore() {
 	if *oneNode {
 		count = 1
 	}
-	var peers []string
 	for range count {
-		m := s.newMember()
-		peers = append(peers, m.Name+"="+m.peerURL())
+		s.newMember().Phase = serving
+	}
+	s.restoreMembers("--keep-revision")
+	stored := tc.Value(diskUse(s.founders()[0].DataDir()))(s.t)
+	s.state.Compression = float64(s.state.Bytes) / float64(stored)
+	s.note("size of one copy", float64(stored)/mib, "MiB")
+	s.note("compression", s.state.Compression, "to 1")
+}
+
+// rebuild destroys all members, and restores them from the backup of the stage backup.
+func (s *stage) rebuild() {
+	if !s.state.BackedUp {
+		s.t.Fatal("there is no current backup; run the stage backup first")
 	}
 	for _, m := range s.state.Members {
-		m.InitialCluster, m.Phase = strings.Join(peers, ","), serving
+		tc.Must(s.t, os.RemoveAll(s.dataDir(m)))
+	}
+	clear(s.nodes)
+	s.restoreMembers()
+	began := time.Now()
+	var mebibytes []float64
+	for _, n := range s.c.Nodes {
+		mebibytes = append(mebibytes, float64(tc.Value(diskUse(n.DataDir()))(s.t))/mib)
+	}
+	s.note("disk use, furthest from the mean", 100*deviation(mebibytes), "%")
+	s.settle()
+	s.note("snapshots received after the start", float64(len(s.receivedCopies(began))), "snapshots")
+}
+
+// restoreMembers restores the backup on all serving members at once, deletes it, and starts them.
+func (s *stage) restoreMembers(flags ...string) {
+	members := s.membersIn(serving)
+	var peers []string
+	for _, m := range members {
+		peers = append(peers, m.Name+"="+m.peerURL())
+	}
+	for _, m := range members {
+		m.InitialCluster, m.Join = strings.Join(peers, ","), ""
 	}
 	tc.Must(s.t, s.save())
 
 	began := time.Now()
 	var restores []*tc.Command
-	for _, n := range s.founders() {
-		words := append(slices.Clone(n.Wrap), s.bin, "restore", s.backupDir(), "--keep-revision", replicasFlag, "--name="+n.Name,
-			"--data-dir="+n.DataDir(), "--initial-cluster="+n.InitialCluster, "--initial-advertise-peer-urls="+n.PeerURL())
+	for _, n := range s.nodesOf(members) {
+		words := slices.Concat(n.Wrap, []string{s.bin, "restore", s.backupDir(), replicasFlag, "--name=" + n.Name, "--data-dir=" + n.DataDir(),
+			"--initial-cluster=" + n.InitialCluster, "--initial-advertise-peer-urls=" + n.PeerURL()}, flags)
 		restores = append(restores, bounds.Run(s.t, words[0], words[1:]...))
 	}
 	var c cost
@@ -144,15 +176,12 @@ func (s *stage) restore() {
 		c.cpuSeconds += cpu.Seconds()
 	}
 	c.seconds = time.Since(began).Seconds()
-	s.notePerKey("restore", c, s.keys*int64(count))
+	s.notePerKey("restore", c, s.keys*int64(min(len(members), replicas)))
+	s.state.BackedUp = false
 	tc.Must(s.t, os.RemoveAll(s.backupDir()))
-	stored := tc.Value(diskUse(s.founders()[0].DataDir()))(s.t)
-	s.state.Compression = float64(s.state.Bytes) / float64(stored)
-	s.note("size of one copy", float64(stored)/mib, "MiB")
-	s.note("compression", s.state.Compression, "to 1")
 
 	s.doing("starting the nodes")
-	s.note("first start", s.start(s.founders()...).Seconds(), "s")
+	s.note("first start", s.start(s.nodesOf(members)...).Seconds(), "s")
 }
 
 const ageRounds, ageWriters = 10, 128

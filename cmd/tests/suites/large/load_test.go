@@ -36,6 +36,12 @@ func (e excuse) covers(f tc.Failure) bool {
 	return !f.Began.Before(e.from) && f.Began.Before(e.to) && (e.writer == nil || e.writer == f.Writer)
 }
 
+// excused reports whether a request was permitted to fail as it did.
+func (l *checkedLoad) excused(f tc.Failure) bool {
+	_, wrong := f.Err.(wrongResult)
+	return !wrong && slices.ContainsFunc(l.excuses, func(e excuse) bool { return e.covers(f) })
+}
+
 // startLoad replaces the keys of the previous stage's load. The founders serve it, since none of them is ever lost.
 func (s *stage) startLoad() {
 	founders := s.founders()
@@ -118,9 +124,8 @@ func (s *stage) verifyLoad() {
 	var excused int
 	var slow []error
 	for _, f := range l.Failures() {
-		_, wrong := f.Err.(wrongResult)
 		switch {
-		case !wrong && slices.ContainsFunc(l.excuses, func(e excuse) bool { return e.covers(f) }):
+		case l.excused(f):
 			excused++
 		case tooSlow(f.Err):
 			slow = append(slow, f.Err)

@@ -29,7 +29,7 @@ var (
 	useCgroup = flag.Bool("cgroup", true, "limit memory with child cgroups; otherwise pass --memory-budget-bytes")
 
 	regionMiB   = flag.Int64("region-mib", 0, "the nodes' --region-split-bytes, in MiB (default: theirs)")
-	steadyRate  = flag.Int("rate", 0, "puts per second of a steady load in the stages grow and lose; grow then judges balance and latency")
+	steadyRate  = flag.Int("rate", 0, "puts per second of a steady load in the stages that change members or take a backup; grow then judges balance and latency")
 	quiet       = flag.Duration("quiet", 10*time.Minute, "with -rate, how long nothing may move after growth")
 	repairAfter = flag.Duration("repair-after", 0, "the nodes' --store-repair-after; the stage lose then leaves the repair to the scheduler")
 )
@@ -44,6 +44,8 @@ type step struct {
 	offline bool
 	// cluster steps need several nodes.
 	cluster bool
+	// steady steps also have the load of -rate.
+	steady bool
 }
 
 var allSteps = []step{
@@ -59,12 +61,15 @@ var allSteps = []step{
 	{name: "usage", run: (*stage).usage},
 	{name: "check-files", run: (*stage).checkFiles, offline: true},
 	{name: "check-replicas", run: (*stage).checkReplicas, cluster: true},
-	{name: "grow", run: (*stage).grow, cluster: true},
+	{name: "grow", run: (*stage).grow, cluster: true, steady: true},
 	{name: "move", run: (*stage).move, cluster: true},
 	{name: "added", run: (*stage).added, cluster: true},
-	{name: "lose", run: (*stage).lose, cluster: true},
+	{name: "lose", run: (*stage).lose, cluster: true, steady: true},
+	{name: "roll", run: (*stage).roll, cluster: true, steady: true},
 	{name: "delete", run: (*stage).deleteVolume},
-	{name: "backup", run: (*stage).backup},
+	{name: "backup", run: (*stage).backup, steady: true},
+	{name: "rebuild", run: (*stage).rebuild, offline: true},
+	{name: "shrink", run: (*stage).shrink, cluster: true, steady: true},
 	{name: "verify", run: (*stage).verify},
 }
 

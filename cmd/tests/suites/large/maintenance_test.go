@@ -152,7 +152,7 @@ func (s *stage) deleteVolume() {
 	keys := s.count(s.volume(v))
 	m := s.clusterMeter()
 	work := func() {
-		s.state.Deleting = true
+		s.state.Deleting, s.state.BackedUp = true, false
 		tc.Must(s.t, s.save())
 		s.doing("deleting %d keys", keys)
 		checkProgress := s.expectProgress(s.holderOf(s.volume(v).from), "large deletion in progress")
@@ -199,6 +199,8 @@ func (s *stage) resolveDeletion() {
 }
 
 func (s *stage) backup() {
+	s.state.BackedUp = false
+	tc.Must(s.t, s.save())
 	tc.Must(s.t, os.RemoveAll(s.backupDir()))
 	s.settle()
 	var stdout string
@@ -212,7 +214,7 @@ func (s *stage) backup() {
 	s.notePerKey("backup", c, saved.Keys)
 	s.note("size of the backup", float64(saved.Bytes)/mib, "MiB")
 	s.finish("verifying the backup", bounds.Run(s.t, s.bin, "backup", s.backupDir(), "--verify"), time.Now())
-	tc.Must(s.t, os.RemoveAll(s.backupDir()))
+	s.state.BackedUp = true
 }
 
 // verify reads the whole key space, through all nodes in turn, and compares every key with the model.

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	replicas, grownNodes = 3, 6
+	replicas, grownNodes = 3, 9
 	memoryLimit          = 2 * gib
 	// stopTimeout is how long a node may take to exit before it is killed.
 	stopTimeout = 30 * time.Second
@@ -27,13 +27,17 @@ const (
 	joining phase = "joining"
 	serving phase = "serving"
 	lost    phase = "lost"
+	leaving phase = "leaving"
 	removed phase = "removed"
 )
 
 type member struct {
 	Name, Client, Peer, InitialCluster string
-	Added                              bool
-	Phase                              phase
+	// Join is the value of --join, for a member that has no InitialCluster.
+	Join string
+	// Added is set unless the member is one of the first three, which are never lost or removed.
+	Added bool
+	Phase phase
 }
 
 func (m *member) peerURL() string { return "http://" + m.Peer }
@@ -55,7 +59,10 @@ func (l *life) node(m *member) *proc.Node {
 	}
 	// In its own session, a node does not get the terminal's Ctrl-C, and so cannot seem to have crashed.
 	n := proc.New(proc.Config{Name: m.Name, Bin: l.bin, Dir: filepath.Join(l.dir, m.Name), Data: l.dataDir(m), Client: m.Client, Peer: m.Peer,
-		InitialCluster: m.InitialCluster, Existing: m.Added, Args: []string{replicasFlag}, Wrap: []string{"setsid"}})
+		InitialCluster: m.InitialCluster, Args: []string{replicasFlag}, Wrap: []string{"setsid"}})
+	if m.Join != "" {
+		n.Args = append(n.Args, "--join="+m.Join)
+	}
 	if *regionMiB > 0 {
 		n.Args = append(n.Args, fmt.Sprint("--region-split-bytes=", *regionMiB*mib))
 	}
@@ -70,6 +77,13 @@ func (l *life) node(m *member) *proc.Node {
 	l.t.Cleanup(func() { tc.Must(l.t, n.Kill()) })
 	l.nodes[m] = n
 	return n
+}
+
+func (l *life) nodesOf(members []*member) (nodes []*proc.Node) {
+	for _, m := range members {
+		nodes = append(nodes, l.node(m))
+	}
+	return nodes
 }
 
 // serving returns the nodes of the founders, and those of the added members.

@@ -42,6 +42,8 @@ type stage struct {
 	// c has the nodes that must be running.
 	c    *tc.Cluster
 	load *checkedLoad
+	// steady is nil without -rate, and in the steps that measure requests.
+	steady *steadyLoad
 	// scheduler is as settle saw it last.
 	scheduler schedulerActivity
 
@@ -75,7 +77,14 @@ func (l *life) runStage(t *testing.T, step step) {
 	} else {
 		s.resume()
 		s.startLoad()
+		if step.steady && *steadyRate > 0 {
+			s.steady = s.startSteadyLoad()
+			defer s.steady.stop()
+		}
 		step.run(s)
+		if s.steady != nil {
+			s.verifySteadyLoad()
+		}
 		s.verifyLoad()
 	}
 	s.checkNodes()
@@ -111,6 +120,7 @@ func (s *stage) record(name string, took time.Duration) {
 	}
 	s.note("peak memory of a process", float64(s.peakMemory)/mib, "MiB")
 	s.note("peak disk use of all", float64(s.peakDisk)/mib, "MiB")
+	s.note("disk use of all at the end", float64(tc.Value(diskUse(s.dir))(s.t))/mib, "MiB")
 	s.result.Seconds = took.Seconds()
 	s.state.Results[name] = s.result
 	tc.Must(s.t, s.save())

@@ -25,6 +25,8 @@ type state struct {
 	// Deleting says that the volume after the DeletedVolumes may be gone too.
 	DeletedVolumes int64
 	Deleting       bool
+	// BackedUp says that the backup in the run's directory is complete, and has the keys that the model expects.
+	BackedUp bool
 	// IdleCores is the lowest CPU use under the load alone, by the number of nodes.
 	IdleCores map[int]float64
 	Cleaned   bool

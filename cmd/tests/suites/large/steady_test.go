@@ -10,12 +10,14 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
-	// steadyTimeout is twice that of the light load, since in the stage grow no request may fail.
+	// steadyTimeout is twice that of the light load, since no request may fail.
 	steadyTimeout = 2 * defaultTimeout
 	// steadyInFlightMax bounds the suite's memory while the cluster stalls.
 	steadyInFlightMax = 4096
@@ -31,7 +33,9 @@ type steadyLoad struct {
 
 	mu       sync.Mutex // guards the fields below until stop returns
 	puts     []timedPut
-	failures []error
+	failures []tc.Failure
+	// acknowledged has the highest revision of the puts of each key.
+	acknowledged map[int64]int64
 }
 
 type timedPut struct {
@@ -41,7 +45,7 @@ type timedPut struct {
 
 // startSteadyLoad sends each put when it is due, whether or not earlier ones have returned, so that a pause counts in full.
 func (s *stage) startSteadyLoad() *steadyLoad {
-	l := &steadyLoad{model: s.model, client: s.c.Dial(s.c.Nodes...)}
+	l := &steadyLoad{model: s.model, client: s.c.Dial(s.c.Nodes...), acknowledged: map[int64]int64{}}
 	sending, cancel := context.WithCancel(s.ctx)
 	var requests sync.WaitGroup
 	l.stop = func() {
@@ -81,8 +85,11 @@ func (l *steadyLoad) putAndGet(ctx context.Context, due time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.puts = append(l.puts, timedPut{due, took})
+	if put != nil {
+		l.acknowledged[i] = max(l.acknowledged[i], put.Header.Revision)
+	}
 	if err != nil {
-		l.failures = append(l.failures, err)
+		l.failures = append(l.failures, tc.Failure{Began: due, Err: err})
 	}
 }
 
@@ -120,15 +127,30 @@ func (l *steadyLoad) p99(from, to time.Time) time.Duration {
 	return took[len(took)*99/100]
 }
 
-// verifySteadyLoad stops the load. A kill excuses failed requests, but no wrong result.
-func (s *stage) verifySteadyLoad(l *steadyLoad, killed bool) {
+// verifySteadyLoad stops the load, and reads every key that it has written once more. A kill excuses failed requests,
+// but no wrong result.
+func (s *stage) verifySteadyLoad() {
+	l := s.steady
 	l.stop()
+	s.note("puts of the steady load", float64(len(l.puts)), "requests")
 	s.note("failures of the steady load", float64(len(l.failures)), "requests")
-	unexcused := slices.DeleteFunc(slices.Clone(l.failures), func(err error) bool {
-		_, wrong := err.(wrongResult)
-		return killed && !wrong
-	})
+	unexcused := slices.DeleteFunc(slices.Clone(l.failures), s.load.excused)
 	if len(unexcused) > 0 {
-		s.t.Errorf("%d requests of the steady load failed, the first with: %v", len(unexcused), unexcused[0])
+		s.t.Errorf("%d requests of the steady load failed, the first at %s with: %v", len(unexcused), unexcused[0].Began.Format(time.TimeOnly), unexcused[0])
 	}
+
+	const readers = 32
+	s.doing("reading the steady load's %d keys back", len(l.acknowledged))
+	group, ctx := errgroup.WithContext(s.ctx)
+	group.SetLimit(readers)
+	for i, revision := range l.acknowledged {
+		group.Go(func() error {
+			resp, err := s.get(ctx, s.load.client, s.key(i))
+			if err != nil {
+				return err
+			}
+			return s.checkReadBack(i, revision, resp.Kvs)
+		})
+	}
+	tc.Must(s.t, group.Wait())
 }
