@@ -65,8 +65,10 @@ type Peer struct {
 	Alive           bool
 	ElectionTimeout time.Duration // zero if unknown
 	RoundTrip       time.Duration // likewise
-	// Rate is the bytes per second since the last sample, in the busier direction. It leaves out the entries that
-	// this member receives: a far follower would otherwise never be found under load.
+	Shortest        time.Duration // of all round trips since the start; likewise
+	// Rate is the bytes per second since the last sample, in the busier direction. It leaves out the entries that this
+	// member receives and the requests that it sends, which are the same wherever the leaders are: a far follower
+	// would otherwise never be found under load.
 	Rate float64
 	// Heard says that a probe has arrived lately, and Complains that its sender finds this member slow.
 	Heard, Complains bool
@@ -195,7 +197,13 @@ func (j *Judge) weighComplaints(f Facts, roundTrip, now time.Duration) {
 
 // loaded reports whether the member's own work explains long round trips.
 func (f Facts) loaded() bool {
-	return f.CPU >= calmCPU || f.CatchingUp || slices.ContainsFunc(f.Peers, func(p Peer) bool { return p.Rate > lightRate })
+	return f.CPU >= calmCPU || f.CatchingUp || slices.ContainsFunc(f.Peers, Peer.mayQueue)
+}
+
+// mayQueue reports whether the member's traffic with a peer may be what delays it. A round trip that has never been
+// much shorter is due to distance.
+func (p Peer) mayQueue() bool {
+	return p.Rate > lightRate && (p.RoundTrip == 0 || p.RoundTrip > p.Shortest+slowMargin)
 }
 
 func (j *Judge) configured() Cause {

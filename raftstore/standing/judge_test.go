@@ -95,6 +95,9 @@ func TestSlowStores(t *testing.T) {
 		}, nil, nil},
 		{"nothing is measured", 3, func(a, b raftid.StoreID) time.Duration { return far * time.Duration(boolToInt(a == 2 || b == 2)) }, nil, nil},
 		{"one fills its links", 3, farStores(far, 2), func(_ raftid.StoreID, s *Facts) { s.Peers[0].Rate = 1 << 20 }, nil},
+		{"one is far and sends much", 3, farStores(far, 2), func(_ raftid.StoreID, s *Facts) {
+			s.Peers[0].Rate, s.Peers[0].Shortest = 1<<20, s.Peers[0].RoundTrip*9/10
+		}, ids{2}},
 		{"one is short of CPU", 3, farStores(far, 2), func(_ raftid.StoreID, s *Facts) { s.CPU = 0.9 }, nil},
 		{"one catches up", 3, farStores(far, 2), func(_ raftid.StoreID, s *Facts) { s.CatchingUp = true }, nil},
 		{"one has stepped down", 3, farStores(0), func(id raftid.StoreID, s *Facts) { s.StepDowns = uint64(boolToInt(id == 3)) }, ids{3}},

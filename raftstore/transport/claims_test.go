@@ -41,6 +41,19 @@ func TestReceivedEntriesDoNotCountAsTraffic(t *testing.T) {
 	}
 }
 
+// A far follower would otherwise put its round trips down to the writes of its own clients.
+func TestSentRequestsDoNotCountAsTraffic(t *testing.T) {
+	const write, size = 40, 1 << 20
+	nodes := cluster(t, 2, nil, func(_ int, tr *Transport) {
+		tr.HandleCall(write, func(_ context.Context, _ raftid.StoreID, _ []byte, reply func([]byte, error)) { reply(nil, nil) })
+	})
+	from, to := nodes[0], nodes[1]
+	eventually(t, "a call", func() bool { _, err := from.Call(t.Context(), to.cfg.Self, write, make([]byte, size)); return err == nil })
+	if sent, received := from.Paths()[to.cfg.Self].SentBytes, to.Paths()[from.cfg.Self].ReceivedBytes; sent >= size || received < size {
+		t.Errorf("%d bytes count as sent and %d as received", sent, received)
+	}
+}
+
 func TestSnapshotsCountAsTrafficAtBothEnds(t *testing.T) {
 	const size = 1 << 20
 	nodes := cluster(t, 2, nil, func(_ int, tr *Transport) {

@@ -43,6 +43,7 @@ type path struct {
 
 	mu         sync.Mutex
 	samples    []time.Duration // oldest first
+	shortest   time.Duration   // of all samples, also on earlier connections
 	surprising int             // consecutive samples
 	doubted    time.Time       // since when a response is awaited, for Blocked or after a stream has ended; or zero
 	// unansweredLinks have passed their handshake since a link last had a response, the newest at linkOpened.
@@ -62,6 +63,9 @@ func (w *path) observe(took time.Duration) (surprising int) {
 		w.samples = slices.Delete(w.samples, 0, 1)
 	}
 	w.samples = append(w.samples, took)
+	if w.shortest == 0 || took < w.shortest {
+		w.shortest = took
+	}
 	return w.surprising
 }
 
@@ -76,6 +80,12 @@ func (w *path) roundTrip() (estimate time.Duration) {
 		estimate = max(estimate, time.Since(w.doubted))
 	}
 	return estimate
+}
+
+func (w *path) shortestRoundTrip() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.shortest
 }
 
 // takePing reports whether an extra ping is due. Only the stream's sender may call it.
@@ -138,7 +148,9 @@ type Path struct {
 	Alive bool
 	// RoundTrip is zero if it is unknown, as while either end is short of CPU.
 	RoundTrip time.Duration
-	// Since the start, SentBytes counts all connections, and ReceivedBytes those for calls and snapshots.
+	// Shortest is the least round trip since the start, or zero.
+	Shortest time.Duration
+	// Since the start, SentBytes counts all but requests, and ReceivedBytes the connections for calls and snapshots.
 	SentBytes, ReceivedBytes uint64
 	// BacklogBytes is how many bytes of frames keep waiting on the way to the peer, beyond those that its distance explains.
 	BacklogBytes uint64
@@ -155,7 +167,7 @@ func (t *Transport) Paths() map[raftid.StoreID]Path {
 	paths := map[raftid.StoreID]Path{}
 	stalled := t.cfg.Stalled != nil && t.cfg.Stalled() // the peers then complain of the disk, not of the path
 	for id, p := range *t.peers.Load() {
-		path := Path{Alive: p.alive.Load(), ElectionTimeout: p.claim.load().ElectionTimeout}
+		path := Path{Alive: p.alive.Load(), ElectionTimeout: p.claim.load().ElectionTimeout, Shortest: p.path.shortestRoundTrip()}
 		path.SentBytes, path.ReceivedBytes = p.path.sent.Load(), p.path.received.Load()
 		if !t.routes.eitherBusy(id) {
 			path.BacklogBytes = p.path.backlog.Load()

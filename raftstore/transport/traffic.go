@@ -64,7 +64,9 @@ func (t *Transport) countMessage(kind Traffic) {
 
 func (p *peer) sent(kind Traffic, bytes int) {
 	p.t.countMessage(kind)
-	p.path.sent.Add(uint64(bytes))
+	if kind != TrafficRequest { // standing.Peer says why
+		p.path.sent.Add(uint64(bytes))
+	}
 	if kind == TrafficFrames {
 		p.path.framesSent.Add(uint64(bytes))
 	}

@@ -112,7 +112,7 @@ func (s *Standing) gather() standing.Facts {
 	for id, p := range paths {
 		was := s.paths[id]
 		f.Peers = append(f.Peers, standing.Peer{
-			Store: id, Alive: p.Alive, ElectionTimeout: p.ElectionTimeout, RoundTrip: p.RoundTrip, Heard: p.Heard, Complains: p.Complains,
+			Store: id, Alive: p.Alive, ElectionTimeout: p.ElectionTimeout, RoundTrip: p.RoundTrip, Shortest: p.Shortest, Heard: p.Heard, Complains: p.Complains,
 			Rate: max(rate(p.SentBytes, was.SentBytes), rate(p.ReceivedBytes, was.ReceivedBytes)),
 		})
 	}

@@ -205,7 +205,7 @@ func (n *healthNet) transmit(c *connection, budget int) {
 		sent := min(budget, q.left)
 		budget -= sent
 		q.left -= sent
-		n.count(c, sent)
+		n.count(c, q.kind, sent)
 		if q.left > 0 {
 			return
 		}
@@ -219,11 +219,13 @@ func (n *healthNet) transmit(c *connection, budget int) {
 	}
 }
 
-func (n *healthNet) count(c *connection, bytes int) {
+func (n *healthNet) count(c *connection, kind packetKind, bytes int) {
 	if c.copy && n.h.w.mut.uncountedCopies {
 		return
 	}
-	n.traffic.sent[c.from][c.to] += bytes
+	if kind != callPacket {
+		n.traffic.sent[c.from][c.to] += bytes
+	}
 	if c != &n.frames[c.from][c.to] {
 		n.traffic.received[c.to][c.from] += bytes
 	}

@@ -37,6 +37,7 @@ type healthNode struct {
 	complaints []raftid.StoreID
 	traffic    traffic // at the last sample
 	lastSeen   [storesMax]time.Duration
+	shortest   [storesMax]time.Duration // round trips
 	stopping   bool
 	yield      placement.Yield
 
@@ -184,8 +185,12 @@ func (n *healthNode) sample() {
 		}
 		sent := h.net.traffic.sent[self][o.i] - n.traffic.sent[self][o.i]
 		received := h.net.traffic.received[self][o.i] - n.traffic.received[self][o.i]
+		roundTrip := h.net.roundTrip(self, o.i)
+		if n.shortest[o.i] == 0 || roundTrip > 0 && roundTrip < n.shortest[o.i] {
+			n.shortest[o.i] = roundTrip
+		}
 		facts.Peers = append(facts.Peers, standing.Peer{
-			Store: o.id, Alive: n.s.alive(o.id), ElectionTimeout: electionTimeout, RoundTrip: h.net.roundTrip(self, o.i),
+			Store: o.id, Alive: n.s.alive(o.id), ElectionTimeout: electionTimeout, RoundTrip: roundTrip, Shortest: n.shortest[o.i],
 			Rate:  float64(max(sent, received)) / standing.SampleInterval.Seconds(),
 			Heard: n.s.alive(o.id), Complains: slices.Contains(h.nodes[o.i].complaints, n.s.id),
 		})
