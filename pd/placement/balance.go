@@ -120,7 +120,7 @@ func (s *scheduler) targets(d dimension, from *storeState, ranked []*storeState,
 // that is now far below its share.
 func (s *scheduler) mayMove(r *regionState, from, to *storeState) bool {
 	undoes := r.left == to && s.now-r.leftAt < s.policy.Rest && min(s.deviation(to, replicaLoad), s.deviation(to, replicaBytes)) > -startBand
-	return r.crowding(to, from) <= r.crowding(from, from) && s.accepts(to, r, diskAccepts) && !undoes
+	return r.zoneRank(to, from) <= r.zoneRank(from, from) && s.accepts(to, r, diskAccepts) && !undoes
 }
 
 // overloads reports whether a move would leave its target above its share of load, and further above than the source

@@ -58,6 +58,7 @@ func TestLoadLeavesStoresWithManyClients(t *testing.T) {
 			t.Run(fmt.Sprint(tc, seed), func(t *testing.T) {
 				w := newWorld(t, tc.stores, tc.regions, simRegion{bytes: tc.bytes, load: Load{Writes: writes / float64(tc.regions)}})
 				w.rng, w.clients = rand.New(rand.NewPCG(seed, 0)), clientsOn(1.5*writes, tc.busy...)
+				w.policy.Colocate = false
 				w.converge(3 * time.Minute)
 				leaders, replicas := w.partOf(leaderLoad, tc.busy...), w.partOf(replicaLoad, tc.busy...)
 				t.Logf("the busy stores keep %.2f of the leader load and %.2f of the replica load", leaders, replicas)

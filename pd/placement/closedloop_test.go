@@ -230,6 +230,28 @@ func TestLoadWithoutPressureMovesNothing(t *testing.T) {
 	}
 }
 
+// A backup keeps pd's leader busy for a while, under a load that one store can carry or under one that saturates it.
+func TestLeadersStayTogetherWhileEveryStoreHoldsEverything(t *testing.T) {
+	for name, offered := range map[string]func(time.Duration) float64{"light": swing(0.3, 0.3), "swinging": swing(0.15, 1.5), "saturating": saturating} {
+		t.Run(name, func(t *testing.T) {
+			l := &loop{world: newWorld(t, 3, 6, simRegion{load: Load{Writes: 1}}), machine: machine{cores: 0.5}, gateways: []raftid.StoreID{1, 2, 3}, offered: offered}
+			l.run(time.Minute)
+			transfers := l.done[TransferLeader]
+			l.store(1).Cpu = 1
+			l.advance(10 * time.Second)
+			l.run(15 * time.Minute)
+			if led := l.holdings()[1][leaderCount]; int(led) != len(l.dir.Regions) || l.done[TransferLeader] != transfers {
+				t.Errorf("after %d more transfers, pd's leader leads %v of %d regions", l.done[TransferLeader]-transfers, led, len(l.dir.Regions))
+			}
+			l.policy.Colocate = false
+			l.run(time.Minute)
+			if led := l.holdings()[1][leaderCount]; led > 3 {
+				t.Errorf("with leaders apart, it leads %v regions", led)
+			}
+		})
+	}
+}
+
 func TestEndOfPressureMovesNothingBack(t *testing.T) {
 	l := newLoop(t, 9, machine{cores: 0.5}, []raftid.StoreID{1, 2, 3}, saturating)
 	l.run(14 * time.Minute)

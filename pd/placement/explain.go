@@ -215,8 +215,15 @@ func (e *explainer) replicas() {
 			e.add("the disk or quota of %s is %.0f%% full", e.name(st), 100*st.usedShare())
 		}
 	}
-	if st, others := e.crowded(r); st != nil {
-		e.add("%d replicas are in zone %q; one moves if a zone with at most %d has room", others+1, st.zoneName, others-1)
+	if st := e.crowded(r); st != nil {
+		others := r.crowding(st, st)
+		e.add("%d replicas are in zone %q; one moves if a zone with at most %d has room", others+1, st.zoneName, others-1+boolToInt(st.inMinorZone))
+	}
+	if i := slices.IndexFunc(e.stores, func(st *storeState) bool { return st.inMinorZone }); i >= 0 {
+		e.add("of the two zones, %q gets the minority of every group's voters", e.stores[i].zoneName)
+	}
+	if cause := e.balancingWaitsFor(); cause != "" {
+		e.add("the balancing of replicas waits for %s", cause)
 	}
 	switch {
 	case !slices.ContainsFunc(e.stores, func(st *storeState) bool { return st.staying && !slices.Contains(r.voters, st) }):
@@ -234,8 +241,8 @@ func (e *explainer) leadership() {
 			e.add("%s %s, so it is a last choice and gets no leaders", e.name(st), DescribeLastChoice(st.standing.lastChoice))
 		}
 	}
-	if e.colocation.on {
-		e.add("leaders stay with the PD leader until that node is under pressure (--region-leaders=together)")
+	if e.colocated {
+		e.add("leaders stay with the PD leader while every store holds every region; --region-leaders=apart spreads them")
 		return
 	}
 	for _, st := range e.usableStores() {

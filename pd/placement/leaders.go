@@ -28,9 +28,10 @@ func (s *scheduler) transfer(r *regionState, to *storeState, reason string) {
 
 func (s *scheduler) placeLeaders() {
 	self := s.storeByID[s.self]
-	if s.colocation.on {
+	if s.colocated {
 		for _, r := range s.regions {
-			if s.colocation.calm >= sustainTicks && self.standing.isNormal(s.now) && r.leader != self && s.canTransfer(r) {
+			// A store that has just taken over pd may be about to pass it on.
+			if s.tick > sustainTicks && s.canLead(self) && r.leader != self && s.canTransfer(r) {
 				s.transfer(r, self, "colocation with the PD leader")
 			}
 		}

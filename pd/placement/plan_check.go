@@ -85,19 +85,3 @@ func (l *layout) checkGroupsOf(id raftid.StoreID) error {
 	}
 	return nil
 }
-
-// LeaderMove returns the move that gives a store a vote in the placement group, so that it can lead it. It
-// replaces a voter other than the leader, one that is down if there is one.
-func LeaderMove(v View, leader, to raftid.StoreID) pdpb.Move {
-	g := &v.Directory.Cluster.PD
-	if m, moving := v.Directory.Cluster.MoveOf(g.ID); moving && m.To == to {
-		return m
-	}
-	move := pdpb.Move{Group: g.ID, From: leader, To: to}
-	for _, store := range g.Voters() {
-		if store != leader && (move.From == leader || !v.Alive(store)) {
-			move.From = store
-		}
-	}
-	return move
-}

@@ -244,7 +244,7 @@ func (l *layout) nextVoter(g *pdpb.Descriptor, o *goal, vacancy bool) (best *pdp
 func oneIf(b bool) float64 { return float64(boolToInt(b)) }
 
 // drawbacks ranks a store as a companion of some voters. Worst is a stalled learner or no disk space, then a shared
-// zone, then little disk space.
+// zone, then little disk space, then the minor zone.
 func (l *layout) drawbacks(store raftid.StoreID, voters []raftid.StoreID) int {
 	s := l.scheduler
 	if s == nil || s.storeByID[store] == nil {
@@ -259,7 +259,7 @@ func (l *layout) drawbacks(store raftid.StoreID, voters []raftid.StoreID) int {
 			rank++
 		}
 	}
-	return 2*rank + boolToInt(st.fullness(0) >= diskAccepts)
+	return 4*rank + 2*boolToInt(st.fullness(0) >= diskAccepts) + boolToInt(st.inMinorZone)
 }
 
 // keeps reports whether an existing learner is still of use, if need be after its store has come back.

@@ -15,8 +15,7 @@ type Policy struct {
 	SplitBytes uint64
 	// LoadFloor is in requests per second. A twentieth of it is noise: less load is neither split nor balanced.
 	LoadFloor float64
-	// Colocate keeps region leaders with pd's leader while every store holds every region, until that node is
-	// under pressure.
+	// Colocate keeps region leaders with pd's leader while every store holds every region.
 	Colocate bool
 	// BusyShare is the utilization of any resource from which a store is under pressure (K16).
 	BusyShare float64
@@ -74,7 +73,7 @@ const (
 	nextKeyTicks   = 4   // for the next key of a split into many parts
 	joinTicks      = 10  // after a member has joined, for others that were started with it; etcd's checks admit them 5 s apart
 	splitTicks     = 30  // for a split
-	retryTicks     = 60  // before a region that could not be split is tried again, and at most until leaders gather again
+	retryTicks     = 60  // before a region that could not be split is tried again
 	stallTicks     = 120 // without progress before a learner is dropped (K3), and until its store is chosen again
 )
 

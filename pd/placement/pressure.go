@@ -10,7 +10,7 @@ import (
 const (
 	// pressureReports are averaged, so that pressure begins after three seconds of saturation, and not with a spike.
 	pressureReports = 5
-	// reliefPart of Policy.BusyShare ends pressure. Leaders that return then may add a third to the work without starting it again.
+	// reliefPart of Policy.BusyShare ends pressure, so that a load around the threshold does not switch it on and off.
 	reliefPart = 0.75
 	// saturatedShare is the utilization from which a store has nothing to spare.
 	saturatedShare = 0.95

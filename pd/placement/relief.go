@@ -15,7 +15,7 @@ const (
 // mayGain reports whether a split by load can raise a region's throughput at all (K6). If every store has a replica, a
 // split adds no processor to the writes, and their smaller batches cost more than the leader's surplus that it spreads.
 func mayGain(r *regionState, stores int, p *Policy) bool {
-	renewed := r.load.Leases > max(r.load.Writes, p.noiseLoad()) // only the leader works for renewals
+	renewed := r.load.Leases > max(r.load.Writes, p.noiseLoad()) && !p.Colocate // only the leader works for renewals
 	if stores > len(r.voters) || renewed || p.CoreWrites == 0 {
 		return true
 	}

@@ -119,6 +119,7 @@ func TestSplitByLoadNeedsMoreProcessors(t *testing.T) {
 			for id := range raftid.StoreID(c.stores) {
 				w.store(id + 1).Cpu = c.cpu
 			}
+			w.policy.Colocate = c.load.Leases == 0 // renewals gain only on other leaders
 			w.setWorker(c.worker)
 			w.advance(5 * time.Minute)
 			if split := len(w.dir.Regions) > 1; split != c.split {

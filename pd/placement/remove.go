@@ -30,7 +30,7 @@ func CheckRemovals(v View, ids []raftid.StoreID) error {
 	return nil
 }
 
-// NextRemovalCommand returns the next step in the removal of several members (N9), or nil if they are gone or replicas
+// NextRemovalCommand returns the next step in the removal of several members (N14), or nil if they are gone or replicas
 // have to move first.
 //
 // All running ones are drained before any is removed, so that none receives the replicas of another. If fewer members

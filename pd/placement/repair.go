@@ -7,16 +7,6 @@ import (
 	"braid/pd/pdpb"
 )
 
-// crowding returns how many of a region's voters, except one, are in a store's zone.
-func (r *regionState) crowding(st, except *storeState) (n int) {
-	for _, v := range r.voters {
-		if v != except && v.zone == st.zone && v.zone != 0 && !v.lost {
-			n++
-		}
-	}
-	return n
-}
-
 // healthy reports whether all voters run. Only a repair moves a replica of a region that is not.
 func (r *regionState) healthy() bool {
 	return !slices.ContainsFunc(r.voters, func(st *storeState) bool { return !st.fresh })
@@ -44,7 +34,8 @@ func (s *scheduler) target(r *regionState, from *storeState, diskMax float64) (b
 		if !s.accepts(st, r, diskMax) {
 			continue
 		}
-		rank := 4*r.crowding(st, from) + 2*boolToInt(st.fullness(float64(r.bytes)) >= diskAccepts) + boolToInt(st.receiving >= copiesPerStore)
+		filling := st.fullness(float64(r.bytes)) >= diskAccepts
+		rank := 8*r.crowding(st, from) + 4*boolToInt(filling) + 2*boolToInt(st.inMinorZone) + boolToInt(st.receiving >= copiesPerStore)
 		if best != nil && rank > bestRank {
 			continue
 		}
@@ -132,41 +123,6 @@ func (s *scheduler) repair() {
 	}
 }
 
-// crowded returns the fullest voter in the zone that has most of a group's voters, and how many others are there.
-func (s *scheduler) crowded(r *regionState) (from *storeState, others int) {
-	for _, st := range r.voters {
-		n := r.crowding(st, st)
-		if n == 0 || r == &s.pd && st.id == s.self {
-			continue
-		}
-		if n > others || n == others && st.held[replicaBytes] > from.held[replicaBytes] {
-			from, others = st, n
-		}
-	}
-	return from, others
-}
-
-// spreadZones moves a replica wherever another zone has at least two fewer of its group.
-func (s *scheduler) spreadZones() {
-	if s.zones == 0 {
-		return
-	}
-	oneEach := s.usableStores()
-	slices.SortStableFunc(oneEach, func(a, b *storeState) int { return a.zone - b.zone })
-	oneEach = slices.CompactFunc(oneEach, func(a, b *storeState) bool { return a.zone == b.zone })
-	s.eachMovable(func(r *regionState) bool {
-		from, others := s.crowded(r)
-		better := func(st *storeState) bool { return st != nil && r.crowding(st, from) < others }
-		if from == nil || s.now < r.heldUntil || !r.healthy() || !slices.ContainsFunc(oneEach, better) {
-			return false
-		}
-		if to := s.target(r, from, diskAccepts); better(to) {
-			s.move(r, from, to, "zones")
-		}
-		return true
-	})
-}
-
 // relieveDisks moves large regions off full disks, a few at a time because the space comes back late.
 func (s *scheduler) relieveDisks() {
 	if !slices.ContainsFunc(s.stores, func(st *storeState) bool { return st.usable() && st.fullness(0) < diskAccepts }) {
@@ -178,10 +134,14 @@ func (s *scheduler) relieveDisks() {
 		}
 		list := s.candidates(nil, from, func(r *regionState) bool { return s.canCopy(r) && r.healthy() && r.sized() })
 		slices.SortStableFunc(list, func(a, b *regionState) int { return cmp.Compare(b.bytes, a.bytes) })
-		for _, r := range list[:min(len(list), copiesPerStore)] {
-			to := s.target(r, from, diskAccepts)
-			if to != nil && s.canCopy(r) && from.overfull() && r.crowding(to, from) <= r.crowding(from, from) {
+		tries := 0 // a region that has nowhere to go must not hide the others
+		for _, r := range list {
+			if tries == copiesPerStore || !from.overfull() {
+				break
+			}
+			if to := s.target(r, from, diskAccepts); to != nil && s.canCopy(r) && r.crowding(to, from) <= r.crowding(from, from) {
 				s.move(r, from, to, "disk full")
+				tries++
 			}
 		}
 	}

@@ -21,7 +21,7 @@ func (d Denial) Error() string { return string(d) }
 
 func deny(format string, args ...any) error { return Denial(fmt.Sprintf(format, args...)) }
 
-// NextReplacementCommand returns the member that replaces a dead one (N8), and the next command, or nil once the table
+// NextReplacementCommand returns the member that replaces a dead one (N13), and the next command, or nil once the table
 // holds the whole request. Without peerURLs, the new member gets those of the old one. reports tell whether the old one
 // responds to its groups' leaders, which this node may not see.
 //

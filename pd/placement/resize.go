@@ -41,8 +41,9 @@ func (l *layout) checkIncrease(replicas int) error {
 }
 
 // dropSurplus removes the voter that a group needs least: one that is down, then one in the most crowded zone, one
-// that lags, one on a full disk, and one on the store that keeps most. It spares the placement group's leader, whose
-// change would restart the scheduler, but a region's only in a tie: leaders may all be on one store.
+// that lags, one on a full disk, one in the minor zone, and one on the store that keeps most. It spares the placement
+// group's leader, whose change would restart the scheduler, but a region's only in a tie: leaders may all be on
+// one store.
 func (l *layout) dropSurplus(g *pdpb.Descriptor, voters []raftid.StoreID) []raftid.StoreID {
 	if l.kept == nil {
 		l.kept = map[raftid.StoreID]float64{}
@@ -56,10 +57,10 @@ func (l *layout) dropSurplus(g *pdpb.Descriptor, voters []raftid.StoreID) []raft
 	report := l.reports[g.ID]
 	rank := func(store raftid.StoreID) []float64 {
 		follows := store != report.Leader
-		crowding, full := l.crowdingOf(store, voters)
+		crowding, full, minor := l.crowdingOf(store, voters)
 		return []float64{
 			oneIf(!l.alive[store]), oneIf(follows || g.ID != raftid.PDGroup), float64(crowding), oneIf(!report.Peer(store).Copy),
-			oneIf(full), l.kept[store], oneIf(follows),
+			oneIf(full), oneIf(minor), l.kept[store], oneIf(follows),
 		}
 	}
 	victim := slices.MaxFunc(voters, func(a, b raftid.StoreID) int { return slices.Compare(rank(a), rank(b)) })
@@ -78,18 +79,19 @@ func (l *layout) weigh(g *pdpb.Descriptor) float64 {
 	return 1
 }
 
-// crowdingOf returns how many other voters are in a store's zone, and whether its disk is too full to balance onto.
-func (l *layout) crowdingOf(store raftid.StoreID, voters []raftid.StoreID) (others int, full bool) {
+// crowdingOf returns how many other voters are in a store's zone, whether its disk is too full to balance onto, and
+// whether that zone is the minor one.
+func (l *layout) crowdingOf(store raftid.StoreID, voters []raftid.StoreID) (others int, full, minor bool) {
 	s := l.scheduler
 	if s == nil || s.storeByID[store] == nil {
-		return 0, false
+		return 0, false, false
 	}
 	st := s.storeByID[store]
 	for _, id := range voters {
 		v := s.storeByID[id]
 		others += boolToInt(v != nil && v != st && v.zone != 0 && v.zone == st.zone)
 	}
-	return others, st.fullness(0) >= diskAccepts
+	return others, st.fullness(0) >= diskAccepts, st.inMinorZone
 }
 
 // warmingUp reports whether a new scheduler still expects the first statistics of a store. s may be nil.

@@ -25,16 +25,15 @@ type scheduler struct {
 	pd         regionState    // the placement group, which has no load or size
 	zones      int
 	total      float64 // requests per second, smoothed
-	latest     float64 // the same, in the last tick
 	fading     bool    // the load has fallen far below that average
 	pressed    bool    // load counts, because a store is under pressure
 	grownTick  int     // when a store last began to take replicas, or zero
 	unsettled  int     // regions whose load or size is unknown or about to change
 
-	balance    [numDimensions]imbalance
-	colocation colocation
-	skew       clientSkew
-	partners   partnership
+	balance   [numDimensions]imbalance
+	colocated bool // region leaders belong with this store
+	skew      clientSkew
+	partners  partnership
 
 	copies   copyLedger
 	running  []*Operator
@@ -84,7 +83,8 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 	s.copies.tick()
 	s.assessPressure()
 	s.tally()
-	s.colocation.assess(s)
+	s.colocated = s.colocates()
+	markMinorZone(s)
 	s.assessBalance()
 	s.countPartners()
 	if !s.paused() {

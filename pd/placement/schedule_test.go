@@ -242,21 +242,6 @@ func TestManualPlacementStands(t *testing.T) {
 	w.expectZones(3)
 }
 
-func TestColocation(t *testing.T) {
-	w := newWorld(t, 3, 6, simRegion{})
-	for _, step := range []struct{ cpu, writes, led float64 }{
-		{0.1, 100, 6}, {0.9, 1000, 2}, {0.2, 1000, 2}, {0.1, 100, 6}, {0.1, 5000, 6},
-	} {
-		w.store(1).Cpu = step.cpu
-		for _, x := range w.regions {
-			x.load.Writes = step.writes
-		}
-		if w.advance(2 * time.Minute); w.holdings()[1][leaderCount] != step.led {
-			t.Fatalf("%+v: %v", step, w.holdings())
-		}
-	}
-}
-
 func TestStoreGetsNoLeadersUntilItHasCaughtUp(t *testing.T) {
 	for _, tc := range []struct {
 		colocate bool

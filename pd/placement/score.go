@@ -135,7 +135,7 @@ func (s *scheduler) assessBalance() {
 			worst = max(worst, math.Abs(s.deviation(st, d)))
 		}
 		switch {
-		case s.colocation.on, d.isLoad() && !s.pressed:
+		case s.colocated, d.isLoad() && !s.pressed:
 			b.ticks, b.active = 0, false
 		case worst > startBand:
 			b.ticks++

@@ -38,7 +38,7 @@ func bestAdoption(s *scheduler, to *storeState) (best replicaMove, later bool) {
 		}
 		for _, from := range r.voters {
 			switch gain := s.gain(&r.amounts, replicaDimensions, from, to); {
-			case gain <= best.gain || r.crowding(to, from) > r.crowding(from, from):
+			case gain <= best.gain || r.zoneRank(to, from) > r.zoneRank(from, from):
 			case s.balanceable(r):
 				best = replicaMove{region: r, from: from, to: to, gain: gain}
 			default:

@@ -157,7 +157,8 @@ func (s *scheduler) storeLoad() float64 {
 // splitRegions splits regions that are too large, and, while load is uneven, those with more than one store's
 // share of it. It makes as few parts as will do: more regions mean smaller batches.
 func (s *scheduler) splitRegions() {
-	uneven := s.balance[leaderLoad].active || s.balance[replicaLoad].active
+	// Colocated leaders are not balanced, but a split may still give a region more goroutines, or find a hot key.
+	uneven := s.balance[leaderLoad].active || s.balance[replicaLoad].active || s.colocated && s.pressed
 	part := max(s.storeLoad(), s.policy.noiseLoad())
 	for _, r := range s.regions {
 		shares := 1.5

@@ -59,7 +59,8 @@ type storeState struct {
 	sentTick, receivedTick int
 
 	// As of this tick.
-	zone               int // from 1; zero for none
+	zone               int  // from 1; zero for none
+	inMinorZone        bool // the smaller of exactly two
 	alive, fresh, lost bool
 	staying            bool    // a voting member that is not draining
 	expansion          float64 // logical bytes per byte of region size
@@ -330,7 +331,6 @@ func (s *scheduler) smooth() {
 	if s.total += weight * (total - s.total); s.total < negligible {
 		s.total = 0
 	}
-	s.latest = total
 	s.fading = total < s.total/4
 	for _, r := range s.regions {
 		if s.tick-r.spanTick >= blindTicks {

@@ -124,7 +124,7 @@ var Table = []Flag{
 		value: integer(func(c *Config) *int64 { return &c.BlockCacheBytes })},
 	{Name: "region-replicas", Kind: Uint, decimal: true, Default: "5", Usage: "Voting replicas of each region: 3, 5 or 7, or one per member in a smaller cluster. Stored when the cluster is created or upgraded to version 2; braid scheduler set changes it later.",
 		value: number(func(c *Config) *int { return &c.RegionReplicas }, 8)},
-	{Name: "region-leaders", Default: LeadersTogether, Usage: "Placement of region leaders. together keeps them on the PD leader while every node holds every region and load is low; apart always spreads them over the nodes.",
+	{Name: "region-leaders", Default: LeadersTogether, Usage: "Placement of region leaders. together keeps them on the PD leader while every node holds every region; apart always spreads them over the nodes.",
 		value: oneOf(func(c *Config) *string { return &c.RegionLeaders }, LeadersTogether, LeadersApart)},
 	{Name: "zone", Usage: "Failure domain of this node, such as a rack or an availability zone. Each region's replicas are spread over as many zones as possible.",
 		value: text(func(c *Config) *string { return &c.Zone })},

@@ -16,6 +16,7 @@ func (n *Node) openMembership() {
 		Peers: n.peers, Oracle: n.oracle, Changed: n.replan, LedGroup: n.ledGroup, Logger: n.log,
 		Strict: !n.cfg.DisableStrictReconfigCheck, LearnersMax: n.cfg.MaxLearners(),
 		Connected: func(id raftid.StoreID) (time.Duration, bool) { return n.net.ConnectedFor(id), n.net.Alive(id) },
+		Zone:      func(id raftid.StoreID) string { return n.zones.Zone(id) },
 		Transfer:  n.store.Leaders.Transfer, Policy: n.schedulerPolicy(), Store: n.store.Load,
 		AdmitChange: func(ctx context.Context, c pdpb.PeerChange) error { return n.repair.Checker().AdmitChange(ctx, c) },
 	})

@@ -48,6 +48,8 @@ type Config struct {
 	Peers     *peercall.Endpoint
 	Oracle    Oracle
 	Connected membership.Connected
+	// Zone returns the last known zone of a member, or "".
+	Zone func(raftid.StoreID) string
 	// Changed signals a new directory.
 	Changed <-chan struct{}
 	// LedGroup returns the local replica of a group if it leads, else nil.

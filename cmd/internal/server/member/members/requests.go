@@ -101,21 +101,30 @@ func (s *Service) CancelMerge(ctx context.Context, region uint64) error {
 	return s.submit(ctx, pdpb.Command{Kind: pdpb.CancelMerge, Merge: pdpb.Merge{Left: pdpb.RegionID(region)}})
 }
 
-// EnsurePDVoter returns once a store votes in the placement group, if need be in place of another one. At level 1
-// it does nothing.
+// EnsurePDVoter returns once a store votes in the placement group, if need be in place of another one. It
+// overrides an unfinished earlier request. At level 1 it does nothing.
 func (s *Service) EnsurePDVoter(ctx context.Context, store raftid.StoreID) error {
 	v, ok := s.view()
-	if !ok || v.Directory.Cluster.PD.HasRole(store, pdpb.Voter) {
+	if !ok {
+		return nil
+	}
+	if stale, ok := placement.StaleLeaderMove(v.Directory.Cluster, store); ok && v.Alive(store) {
+		if err := s.submit(ctx, pdpb.Command{Kind: pdpb.CancelMove, Move: stale}); err != nil {
+			return err
+		}
+		v, _ = s.view()
+	}
+	if v.Directory.Cluster.PD.HasRole(store, pdpb.Voter) {
 		return nil
 	}
 	leader, _ := s.cfg.Oracle.Leader()
-	move := placement.LeaderMove(v, leader, store)
+	move := placement.LeaderMove(v, leader, store, s.cfg.Zone)
 	if err := s.submit(ctx, pdpb.Command{Kind: pdpb.StartMove, Move: move}); err != nil {
 		return err
 	}
 	return await(ctx, func() bool {
-		_, moving := s.cfg.Peers.Table().MoveOf(move.Group)
-		return !moving
+		current, _ := s.cfg.Peers.Table().MoveOf(move.Group)
+		return current != move
 	})
 }
 

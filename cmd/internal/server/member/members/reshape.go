@@ -16,7 +16,7 @@ import (
 	"braid/router"
 )
 
-// ReplaceStore adds a member in place of a dead one, and starts the removal of that (N8). It returns the new member.
+// ReplaceStore adds a member in place of a dead one, and starts the removal of that (N13). It returns the new member.
 func (s *Service) ReplaceStore(ctx context.Context, old raftid.StoreID, peerURLs []string) (pdpb.Member, error) {
 	var newcomer pdpb.Member
 	err := s.drive(ctx, func(v placement.View) (*pdpb.Command, error) {
@@ -30,7 +30,7 @@ func (s *Service) ReplaceStore(ctx context.Context, old raftid.StoreID, peerURLs
 	return newcomer, err
 }
 
-// StartRemovals checks that the cluster can do without some members, and drains them (N9).
+// StartRemovals checks that the cluster can do without some members, and drains them (N14).
 func (s *Service) StartRemovals(ctx context.Context, ids []raftid.StoreID) error {
 	return s.drive(ctx, func(v placement.View) (*pdpb.Command, error) {
 		if err := s.checkRemovals(ctx, v, ids); err != nil {
