@@ -35,7 +35,7 @@ func (s *Service) page(ctx context.Context, req *usagepb.PageRequest) (*usagepb.
 	if !r.Owns(span) {
 		return nil, errNotOwner
 	}
-	p, row, units, yieldAt := &usagepb.Page{Inner: &usagepb.Report{Rest: &usagepb.Row{}}}, &usagepb.Row{}, 0, yieldUnits
+	p, row, units, yieldAt := &usagepb.Page{Inner: &usagepb.Report{Rest: &usagepb.Row{}, Order: q.Order}}, &usagepb.Row{}, 0, yieldUnits
 	err := s.cfg.Sizes(span, mvcc.Revision(req.From), q.LiveOnly, func(v *mvcc.Version, size int64, live bool) bool {
 		if units >= yieldAt {
 			if yieldAt = units + yieldUnits; units >= pageUnits || time.Since(began) > pageTime {

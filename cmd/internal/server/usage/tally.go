@@ -35,16 +35,32 @@ func add(to, r *usagepb.Row) *usagepb.Row {
 
 func clone(r *usagepb.Row) *usagepb.Row { return add(&usagepb.Row{Prefix: bytes.Clone(r.Prefix)}, r) }
 
-func largestFirst(a, b *usagepb.Row) int {
-	return cmp.Or(cmp.Compare(b.LiveBytes+b.HistoryBytes, a.LiveBytes+a.HistoryBytes), bytes.Compare(a.Prefix, b.Prefix))
+// compare ranks two children by the sizes that a scan finds. Rates are not among those, so Request.Busy stands for them.
+func compare(q *usagepb.Request, a, b *usagepb.Row) int {
+	return cmp.Or(cmp.Compare(score(q, b), score(q, a)),
+		cmp.Compare(b.LiveBytes+b.HistoryBytes, a.LiveBytes+a.HistoryBytes), bytes.Compare(a.Prefix, b.Prefix))
 }
 
-// rank adds complete children to a report, which keeps copies of the largest and sums the others.
+func score(q *usagepb.Request, r *usagepb.Row) int64 {
+	switch q.Order {
+	case usagepb.Order_KEYS:
+		return r.Keys
+	case usagepb.Order_HISTORY:
+		return r.HistoryBytes
+	case usagepb.Order_REQUESTS:
+		if _, busy := slices.BinarySearchFunc(q.Busy, r.Prefix, bytes.Compare); busy {
+			return 1
+		}
+	}
+	return 0
+}
+
+// rank adds complete children to a report, which keeps copies of the first in the order and sums the others.
 func rank(report *usagepb.Report, q *usagepb.Request, rows ...*usagepb.Row) {
 	for _, r := range rows {
 		list, top := report.Children, int(q.Top)
-		if len(list) < top || top > 0 && largestFirst(r, list[top-1]) < 0 {
-			i, _ := slices.BinarySearchFunc(list, r, largestFirst)
+		if len(list) < top || top > 0 && compare(q, r, list[top-1]) < 0 {
+			i, _ := slices.BinarySearchFunc(list, r, func(a, b *usagepb.Row) int { return compare(q, a, b) })
 			if report.Children = slices.Insert(list, i, clone(r)); len(list) < top {
 				continue
 			}

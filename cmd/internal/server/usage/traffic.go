@@ -2,6 +2,7 @@ package usage
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -31,6 +32,35 @@ func (t rates) add(r *usagepb.Row) {
 		add(sum, r)
 	} else {
 		t[string(r.Prefix)] = clone(r)
+	}
+}
+
+// busyMax bounds the names that every page request of a scan by requests carries.
+const busyMax = 1000
+
+func busiestFirst(a, b *usagepb.Row) int { return cmp.Compare(b.Reads+b.Writes, a.Reads+a.Writes) }
+
+// busiest returns the sorted names of at most top children with the most requests.
+func (t rates) busiest(top int) (names [][]byte) {
+	rows := slices.DeleteFunc(slices.Collect(maps.Values(t)), func(r *usagepb.Row) bool { return len(r.Prefix) == 0 })
+	slices.SortFunc(rows, func(a, b *usagepb.Row) int { return cmp.Or(busiestFirst(a, b), bytes.Compare(a.Prefix, b.Prefix)) })
+	for _, r := range rows[:min(len(rows), top, busyMax)] {
+		names = append(names, r.Prefix)
+	}
+	slices.SortFunc(names, bytes.Compare)
+	return names
+}
+
+// listAbsent adds the busy children that have no keys, and so were not found by the scan.
+func listAbsent(report *usagepb.Report, q *usagepb.Request) {
+	found := map[string]bool{}
+	for _, child := range report.Children {
+		found[string(child.Prefix)] = true
+	}
+	for _, name := range q.Busy {
+		if !found[string(name)] {
+			rank(report, q, &usagepb.Row{Prefix: name})
+		}
 	}
 }
 

@@ -75,13 +75,14 @@ func New(cfg Config) *Service {
 	return s
 }
 
-// Query asks for the Top largest children of a prefix, which end at the Depth-th slash after it.
+// Query asks for the Top children of a prefix in an Order. They end at the Depth-th slash after it.
 type Query struct {
 	Prefix     []byte
 	Exclude    [][]byte // sorted, disjoint and longer prefixes within Prefix, whose keys are not read
 	Depth, Top int
-	LiveOnly   bool // ignore history
-	Rates      bool // also observe requests, which takes a second
+	Order      usagepb.Order // REQUESTS needs Rates
+	LiveOnly   bool          // ignore history
+	Rates      bool          // also observe requests, which takes a second
 	// Share, unless zero, is the part of one core that all stores together spend on the scan.
 	Share    float64
 	Progress func(*usagepb.Report) // optional; the report is valid during the call
@@ -92,12 +93,15 @@ func (q Query) Check() error {
 	if q.Depth < 0 || q.Top < 0 || q.Top > TopMax {
 		return fmt.Errorf("depth must not be negative, and top must be from 0 to %d", TopMax)
 	}
+	if usagepb.Order_name[int32(q.Order)] == "" {
+		return fmt.Errorf("unknown order %d", q.Order)
+	}
 	return nil
 }
 
 // Measure implements usagepb.UsageServer.
 func (s *Service) Measure(req *usagepb.Request, stream grpc.ServerStreamingServer[usagepb.Report]) error {
-	q := Query{Prefix: req.Prefix, Depth: int(req.Depth), Top: int(req.Top), LiveOnly: req.LiveOnly, Rates: true}
+	q := Query{Prefix: req.Prefix, Depth: int(req.Depth), Top: int(req.Top), Order: req.Order, LiveOnly: req.LiveOnly, Rates: true}
 	if err := q.Check(); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
@@ -136,15 +140,19 @@ func (s *Service) Scan(ctx context.Context, q Query) (*usagepb.Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("measuring usage needs a quorum: %w", err)
 	}
-	req := &usagepb.Request{Prefix: q.Prefix, Depth: int64(q.Depth), Top: int64(q.Top), LiveOnly: q.LiveOnly}
+	req := &usagepb.Request{Prefix: q.Prefix, Depth: int64(q.Depth), Top: int64(q.Top), Order: q.Order, LiveOnly: q.LiveOnly}
 	spans := divide(q, s.cfg.Regions())
 	c := &scan{
-		Service: s, Query: q, query: req, cut: point.Cut, report: &usagepb.Report{Rest: &usagepb.Row{}},
+		Service: s, Query: q, query: req, cut: point.Cut, report: &usagepb.Report{Rest: &usagepb.Row{}, Order: q.Order},
 		progress: usagepb.Progress{Regions: int64(len(spans))}, busy: map[raftid.StoreID]int{}, avoid: map[raftid.StoreID]time.Time{},
 	}
 	r, edges, seen := c.report, make([][]*usagepb.Row, len(spans)), rates{}
 	var observer, workers errgroup.Group
-	if q.Rates {
+	if q.Rates && q.Order == usagepb.Order_REQUESTS {
+		// The stores can keep the sizes of the busy children apart only if they know their names.
+		r.Unobserved = s.observe(ctx, req, seen)
+		req.Busy = seen.busiest(q.Top)
+	} else if q.Rates {
 		observer.Go(func() error { r.Unobserved = s.observe(ctx, req, seen); return nil })
 	}
 	if workers.SetLimit(1); q.Share == 0 {
@@ -157,7 +165,13 @@ func (s *Service) Scan(ctx context.Context, q Query) (*usagepb.Report, error) {
 		return nil, err
 	}
 	rank(r, req, extend(nil, r, req, slices.Concat(edges...)...)...)
+	if r.Order == usagepb.Order_REQUESTS && len(r.Missing) == 0 { // otherwise their sizes may only be unknown
+		listAbsent(r, req)
+	}
 	seen.addTo(r, req)
+	if q.Order == usagepb.Order_REQUESTS {
+		slices.SortStableFunc(r.Children, busiestFirst)
+	}
 	r.Total = add(&usagepb.Row{Prefix: q.Prefix}, r.Rest)
 	for _, child := range r.Children {
 		_, child.SingleKey = childOf(req, child.Prefix)
@@ -217,6 +231,9 @@ func (c *scan) walk(ctx context.Context, span mvcc.Span) (edges []*usagepb.Row, 
 			edges = extend(edges, r, c.query, p.Edges...)
 			rank(r, c.query, p.Inner.Children...)
 			add(r.Rest, p.Inner.Rest)
+			if p.Inner.Order != c.Order {
+				r.Order = usagepb.Order_SIZE
+			}
 			r.DirectBytes += p.Inner.DirectBytes
 			r.RestChildren, c.progress.Keys = r.RestChildren+p.Inner.RestChildren, c.progress.Keys+p.Keys
 			if c.Share > 0 {

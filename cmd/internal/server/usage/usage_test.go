@@ -227,7 +227,8 @@ func expected(versions []version, q Query) *usagepb.Report {
 		}
 	}
 	for i, row := range slices.SortedFunc(maps.Values(rows), func(a, b *usagepb.Row) int {
-		return cmp.Or(int(b.LiveBytes+b.HistoryBytes-a.LiveBytes-a.HistoryBytes), bytes.Compare(a.Prefix, b.Prefix))
+		first := map[usagepb.Order]int64{usagepb.Order_KEYS: b.Keys - a.Keys, usagepb.Order_HISTORY: b.HistoryBytes - a.HistoryBytes}[q.Order]
+		return cmp.Or(int(first), int(b.LiveBytes+b.HistoryBytes-a.LiveBytes-a.HistoryBytes), bytes.Compare(a.Prefix, b.Prefix))
 	}) {
 		if i < q.Top {
 			r.Children = append(r.Children, row)
@@ -361,6 +362,44 @@ func TestRegionsAreSpreadOverReplicas(t *testing.T) {
 	if r := w.scan(t, Query{}); r.Total.Keys != 2 {
 		t.Error(r)
 	}
+}
+
+func TestOrdersBySize(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		versions := randomVersions(rand.New(rand.NewPCG(1, 1)))
+		w := newWorld(t, versions, "/a/", "a", "b/")
+		for _, order := range []usagepb.Order{usagepb.Order_KEYS, usagepb.Order_HISTORY} {
+			q := Query{Depth: 2, Top: 7, Order: order}
+			expect(t, w.scan(t, q), versions, q)
+		}
+	})
+}
+
+func TestOrderByRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var versions []version
+		for i := range 20 {
+			versions = append(versions, version{fmt.Sprintf("/t/%02d/k", i), 1, 100 + int64(i), true})
+		}
+		w := newWorld(t, versions, "/t/10")
+		go func() {
+			time.Sleep(observation / 2)
+			for key, count := range map[string]int{"/t/05/k": 2, "/t/absent": 3, "/t/12/k": 4} {
+				for range count {
+					w.services[2].Observe([]byte(key), false, 0)
+				}
+			}
+		}()
+		r := w.scan(t, Query{Prefix: []byte("/t/"), Depth: 1, Top: 4, Order: usagepb.Order_REQUESTS, Rates: true})
+		var got []string
+		for _, child := range r.Children {
+			got = append(got, fmt.Sprintf("%s %d %.0f", child.Prefix, child.LiveBytes, child.Reads))
+		}
+		want := []string{"/t/12/ 112 4", "/t/absent 0 3", "/t/05/ 105 2", "/t/19/ 119 0"}
+		if !slices.Equal(got, want) || r.RestChildren != 17 || r.Total.Keys != 20 || r.Order != usagepb.Order_REQUESTS {
+			t.Errorf("got %q in %v, want %q", got, r, want)
+		}
+	})
 }
 
 func TestRates(t *testing.T) {

@@ -20,13 +20,14 @@ func Fetch(ctx context.Context, conn *grpc.ClientConn, q usage.Query, timeout ti
 	defer cancel()
 	watchdog := time.AfterFunc(timeout, cancel)
 	defer watchdog.Stop()
-	req := &usagepb.Request{Prefix: q.Prefix, Depth: int64(q.Depth), Top: int64(q.Top)}
+	req := &usagepb.Request{Prefix: q.Prefix, Depth: int64(q.Depth), Top: int64(q.Top), Order: q.Order}
 	stream, err := usagepb.NewUsageClient(conn).Measure(ctx, req, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 	for err == nil {
 		var r *usagepb.Report
 		if r, err = stream.Recv(); err == nil && r.Progress == nil {
 			watchdog.Reset(timeout)
 			v := New(r)
+			v.CheckOrder(q.Order, r.Order)
 			v.AddTenants(limitpb.NewLimitsClient(conn).List(ctx, &limitpb.ListRequest{}))
 			return v, nil
 		} else if p := r.GetProgress(); p.GetRegions() > 1 {

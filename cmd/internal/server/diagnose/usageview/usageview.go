@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -34,6 +35,15 @@ func ParsePrefix(s string) (prefix []byte, _ error) {
 	}
 }
 
+// ParseOrder reads the name of an order.
+func ParseOrder(s string) (usagepb.Order, error) {
+	order, known := usagepb.Order_value[strings.ToUpper(s)]
+	if !known {
+		return 0, fmt.Errorf("cannot sort by %q: use size, keys, history or requests", s)
+	}
+	return usagepb.Order(order), nil
+}
+
 // View is a report in JSON. Its texts are free of control characters.
 type View struct {
 	Total        row      `json:"total"`
@@ -42,6 +52,15 @@ type View struct {
 	RestChildren int64    `json:"restChildren"`
 	Complete     bool     `json:"complete"` // the sizes leave nothing out
 	Warnings     []string `json:"warnings"`
+	// Busiest is the child with the most requests, listed or not. It has no sizes, and is absent without requests.
+	Busiest *rates `json:"busiest,omitempty"`
+}
+
+type rates struct {
+	Prefix    string  `json:"prefix"`
+	SingleKey bool    `json:"singleKey"`
+	Reads     float64 `json:"readsPerSecond"`
+	Writes    float64 `json:"writesPerSecond"`
 }
 
 type row struct {
@@ -64,7 +83,10 @@ func newRow(r *usagepb.Row) row {
 
 // New converts a final report.
 func New(r *usagepb.Report) *View {
-	v := &View{newRow(r.Total), []row{}, newRow(r.Rest), r.RestChildren, len(r.Missing) == 0, []string{}}
+	v := &View{newRow(r.Total), []row{}, newRow(r.Rest), r.RestChildren, len(r.Missing) == 0, []string{}, nil}
+	if b := r.Busiest; b != nil {
+		v.Busiest = &rates{doctor.Printable(string(b.Prefix)), b.SingleKey, b.Reads, b.Writes}
+	}
 	for _, child := range r.Children {
 		v.Children = append(v.Children, newRow(child))
 	}
@@ -80,6 +102,24 @@ func New(r *usagepb.Report) *View {
 	return v
 }
 
+// CheckOrder warns if a report is not in the requested order.
+func (v *View) CheckOrder(requested, got usagepb.Order) {
+	if got != requested {
+		v.Warnings = append(v.Warnings, "a member's release can only sort by size, so small prefixes may be missing from the list")
+	}
+}
+
+func quote(printable string) string { return `"` + strings.ReplaceAll(printable, `"`, `\"`) + `"` }
+
+// BusiestLine names the busiest child if the table hides it. It goes to standard error, because scripts read the table.
+func (v *View) BusiestLine() string {
+	b := v.Busiest
+	if b == nil || v.RestChildren == 0 || slices.ContainsFunc(v.Children, func(r row) bool { return r.Prefix == b.Prefix }) {
+		return ""
+	}
+	return fmt.Sprintf("the busiest prefix is not listed: %s has %.0f requests/s; see --sort requests\n", quote(b.Prefix), b.Reads+b.Writes)
+}
+
 // WriteTable puts the names last, because they have any length.
 func (v *View) WriteTable(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
@@ -88,7 +128,7 @@ func (v *View) WriteTable(out io.Writer) error {
 	}
 	fmt.Fprintln(w, "KEYS\tLIVE\tHISTORY\tREADS/S\tWRITES/S\tWAIT\t  PREFIX")
 	for _, r := range v.Children {
-		line(r, `"`+strings.ReplaceAll(r.Prefix, `"`, `\"`)+`"`)
+		line(r, quote(r.Prefix))
 	}
 	if v.RestChildren > 0 {
 		line(v.Rest, fmt.Sprintf("%d more", v.RestChildren))

@@ -23,12 +23,68 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Order says which children are listed, and which comes first. The size decides between equals.
+type Order int32
+
+const (
+	Order_SIZE     Order = 0 // live bytes and history
+	Order_KEYS     Order = 1
+	Order_HISTORY  Order = 2
+	Order_REQUESTS Order = 3
+)
+
+// Enum value maps for Order.
+var (
+	Order_name = map[int32]string{
+		0: "SIZE",
+		1: "KEYS",
+		2: "HISTORY",
+		3: "REQUESTS",
+	}
+	Order_value = map[string]int32{
+		"SIZE":     0,
+		"KEYS":     1,
+		"HISTORY":  2,
+		"REQUESTS": 3,
+	}
+)
+
+func (x Order) Enum() *Order {
+	p := new(Order)
+	*p = x
+	return p
+}
+
+func (x Order) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Order) Descriptor() protoreflect.EnumDescriptor {
+	return file_cmd_internal_server_usage_usagepb_usage_proto_enumTypes[0].Descriptor()
+}
+
+func (Order) Type() protoreflect.EnumType {
+	return &file_cmd_internal_server_usage_usagepb_usage_proto_enumTypes[0]
+}
+
+func (x Order) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Order.Descriptor instead.
+func (Order) EnumDescriptor() ([]byte, []int) {
+	return file_cmd_internal_server_usage_usagepb_usage_proto_rawDescGZIP(), []int{0}
+}
+
 type Request struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Prefix        []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	Depth         int64                  `protobuf:"varint,2,opt,name=depth,proto3" json:"depth,omitempty"` // a child ends at this many slashes after the prefix
-	Top           int64                  `protobuf:"varint,3,opt,name=top,proto3" json:"top,omitempty"`     // how many children to list
-	LiveOnly      bool                   `protobuf:"varint,4,opt,name=live_only,json=liveOnly,proto3" json:"live_only,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Prefix   []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Depth    int64                  `protobuf:"varint,2,opt,name=depth,proto3" json:"depth,omitempty"` // a child ends at this many slashes after the prefix
+	Top      int64                  `protobuf:"varint,3,opt,name=top,proto3" json:"top,omitempty"`     // how many children to list
+	LiveOnly bool                   `protobuf:"varint,4,opt,name=live_only,json=liveOnly,proto3" json:"live_only,omitempty"`
+	Order    Order                  `protobuf:"varint,5,opt,name=order,proto3,enum=braid.usage.v1.Order" json:"order,omitempty"` // ignored by releases through 0.8
+	// With REQUESTS, in a PageRequest: the names of the children that rank above all others, sorted.
+	Busy          [][]byte `protobuf:"bytes,6,rep,name=busy,proto3" json:"busy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -89,6 +145,20 @@ func (x *Request) GetLiveOnly() bool {
 		return x.LiveOnly
 	}
 	return false
+}
+
+func (x *Request) GetOrder() Order {
+	if x != nil {
+		return x.Order
+	}
+	return Order_SIZE
+}
+
+func (x *Request) GetBusy() [][]byte {
+	if x != nil {
+		return x.Busy
+	}
+	return nil
 }
 
 // Row describes the keys with a prefix, or one key.
@@ -197,13 +267,14 @@ type Report struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Progress      *Progress              `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"` // if set, nothing else is
 	Total         *Row                   `protobuf:"bytes,2,opt,name=total,proto3" json:"total,omitempty"`
-	Children      []*Row                 `protobuf:"bytes,3,rep,name=children,proto3" json:"children,omitempty"` // largest first
+	Children      []*Row                 `protobuf:"bytes,3,rep,name=children,proto3" json:"children,omitempty"` // in the requested order
 	Rest          *Row                   `protobuf:"bytes,4,opt,name=rest,proto3" json:"rest,omitempty"`         // the sum of the children that are not listed
 	RestChildren  int64                  `protobuf:"varint,5,opt,name=rest_children,json=restChildren,proto3" json:"rest_children,omitempty"`
 	Missing       []*Range               `protobuf:"bytes,6,rep,name=missing,proto3" json:"missing,omitempty"`                             // in key order; the sizes leave them out
 	Busiest       *Row                   `protobuf:"bytes,7,opt,name=busiest,proto3" json:"busiest,omitempty"`                             // only its rates; absent if there were no requests
 	Unobserved    []string               `protobuf:"bytes,8,rep,name=unobserved,proto3" json:"unobserved,omitempty"`                       // members whose requests the rates leave out
 	DirectBytes   int64                  `protobuf:"varint,9,opt,name=direct_bytes,json=directBytes,proto3" json:"direct_bytes,omitempty"` // live bytes of all children that are single keys
+	Order         Order                  `protobuf:"varint,10,opt,name=order,proto3,enum=braid.usage.v1.Order" json:"order,omitempty"`     // SIZE instead of the requested one, if a store did not know that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -299,6 +370,13 @@ func (x *Report) GetDirectBytes() int64 {
 		return x.DirectBytes
 	}
 	return 0
+}
+
+func (x *Report) GetOrder() Order {
+	if x != nil {
+		return x.Order
+	}
+	return Order_SIZE
 }
 
 type Progress struct {
@@ -594,12 +672,14 @@ var File_cmd_internal_server_usage_usagepb_usage_proto protoreflect.FileDescript
 
 const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"\n" +
-	"-cmd/internal/server/usage/usagepb/usage.proto\x12\x0ebraid.usage.v1\"f\n" +
+	"-cmd/internal/server/usage/usagepb/usage.proto\x12\x0ebraid.usage.v1\"\xa7\x01\n" +
 	"\aRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05depth\x18\x02 \x01(\x03R\x05depth\x12\x10\n" +
 	"\x03top\x18\x03 \x01(\x03R\x03top\x12\x1b\n" +
-	"\tlive_only\x18\x04 \x01(\bR\bliveOnly\"\xe5\x01\n" +
+	"\tlive_only\x18\x04 \x01(\bR\bliveOnly\x12+\n" +
+	"\x05order\x18\x05 \x01(\x0e2\x15.braid.usage.v1.OrderR\x05order\x12\x12\n" +
+	"\x04busy\x18\x06 \x03(\fR\x04busy\"\xe5\x01\n" +
 	"\x03Row\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x1d\n" +
 	"\n" +
@@ -610,7 +690,7 @@ const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"\rhistory_bytes\x18\x05 \x01(\x03R\fhistoryBytes\x12\x14\n" +
 	"\x05reads\x18\x06 \x01(\x01R\x05reads\x12\x16\n" +
 	"\x06writes\x18\a \x01(\x01R\x06writes\x12!\n" +
-	"\fwait_seconds\x18\b \x01(\x01R\vwaitSeconds\"\x8b\x03\n" +
+	"\fwait_seconds\x18\b \x01(\x01R\vwaitSeconds\"\xb8\x03\n" +
 	"\x06Report\x124\n" +
 	"\bprogress\x18\x01 \x01(\v2\x18.braid.usage.v1.ProgressR\bprogress\x12)\n" +
 	"\x05total\x18\x02 \x01(\v2\x13.braid.usage.v1.RowR\x05total\x12/\n" +
@@ -622,7 +702,9 @@ const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"\n" +
 	"unobserved\x18\b \x03(\tR\n" +
 	"unobserved\x12!\n" +
-	"\fdirect_bytes\x18\t \x01(\x03R\vdirectBytes\"[\n" +
+	"\fdirect_bytes\x18\t \x01(\x03R\vdirectBytes\x12+\n" +
+	"\x05order\x18\n" +
+	" \x01(\x0e2\x15.braid.usage.v1.OrderR\x05order\"[\n" +
 	"\bProgress\x12!\n" +
 	"\fregions_done\x18\x01 \x01(\x03R\vregionsDone\x12\x18\n" +
 	"\aregions\x18\x02 \x01(\x03R\aregions\x12\x12\n" +
@@ -644,7 +726,12 @@ const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"\x04keys\x18\x03 \x01(\x03R\x04keys\x12\x19\n" +
 	"\bnext_key\x18\x04 \x01(\fR\anextKey\x12#\n" +
 	"\rnext_revision\x18\x05 \x01(\x03R\fnextRevision\x12 \n" +
-	"\vnanoseconds\x18\x06 \x01(\x03R\vnanoseconds2E\n" +
+	"\vnanoseconds\x18\x06 \x01(\x03R\vnanoseconds*6\n" +
+	"\x05Order\x12\b\n" +
+	"\x04SIZE\x10\x00\x12\b\n" +
+	"\x04KEYS\x10\x01\x12\v\n" +
+	"\aHISTORY\x10\x02\x12\f\n" +
+	"\bREQUESTS\x10\x032E\n" +
 	"\x05Usage\x12<\n" +
 	"\aMeasure\x12\x17.braid.usage.v1.Request\x1a\x16.braid.usage.v1.Report0\x01B)Z'braid/cmd/internal/server/usage/usagepbb\x06proto3"
 
@@ -660,33 +747,37 @@ func file_cmd_internal_server_usage_usagepb_usage_proto_rawDescGZIP() []byte {
 	return file_cmd_internal_server_usage_usagepb_usage_proto_rawDescData
 }
 
+var file_cmd_internal_server_usage_usagepb_usage_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_cmd_internal_server_usage_usagepb_usage_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_cmd_internal_server_usage_usagepb_usage_proto_goTypes = []any{
-	(*Request)(nil),     // 0: braid.usage.v1.Request
-	(*Row)(nil),         // 1: braid.usage.v1.Row
-	(*Report)(nil),      // 2: braid.usage.v1.Report
-	(*Progress)(nil),    // 3: braid.usage.v1.Progress
-	(*Range)(nil),       // 4: braid.usage.v1.Range
-	(*PageRequest)(nil), // 5: braid.usage.v1.PageRequest
-	(*Page)(nil),        // 6: braid.usage.v1.Page
+	(Order)(0),          // 0: braid.usage.v1.Order
+	(*Request)(nil),     // 1: braid.usage.v1.Request
+	(*Row)(nil),         // 2: braid.usage.v1.Row
+	(*Report)(nil),      // 3: braid.usage.v1.Report
+	(*Progress)(nil),    // 4: braid.usage.v1.Progress
+	(*Range)(nil),       // 5: braid.usage.v1.Range
+	(*PageRequest)(nil), // 6: braid.usage.v1.PageRequest
+	(*Page)(nil),        // 7: braid.usage.v1.Page
 }
 var file_cmd_internal_server_usage_usagepb_usage_proto_depIdxs = []int32{
-	3,  // 0: braid.usage.v1.Report.progress:type_name -> braid.usage.v1.Progress
-	1,  // 1: braid.usage.v1.Report.total:type_name -> braid.usage.v1.Row
-	1,  // 2: braid.usage.v1.Report.children:type_name -> braid.usage.v1.Row
-	1,  // 3: braid.usage.v1.Report.rest:type_name -> braid.usage.v1.Row
-	4,  // 4: braid.usage.v1.Report.missing:type_name -> braid.usage.v1.Range
-	1,  // 5: braid.usage.v1.Report.busiest:type_name -> braid.usage.v1.Row
-	0,  // 6: braid.usage.v1.PageRequest.query:type_name -> braid.usage.v1.Request
-	1,  // 7: braid.usage.v1.Page.edges:type_name -> braid.usage.v1.Row
-	2,  // 8: braid.usage.v1.Page.inner:type_name -> braid.usage.v1.Report
-	0,  // 9: braid.usage.v1.Usage.Measure:input_type -> braid.usage.v1.Request
-	2,  // 10: braid.usage.v1.Usage.Measure:output_type -> braid.usage.v1.Report
-	10, // [10:11] is the sub-list for method output_type
-	9,  // [9:10] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	0,  // 0: braid.usage.v1.Request.order:type_name -> braid.usage.v1.Order
+	4,  // 1: braid.usage.v1.Report.progress:type_name -> braid.usage.v1.Progress
+	2,  // 2: braid.usage.v1.Report.total:type_name -> braid.usage.v1.Row
+	2,  // 3: braid.usage.v1.Report.children:type_name -> braid.usage.v1.Row
+	2,  // 4: braid.usage.v1.Report.rest:type_name -> braid.usage.v1.Row
+	5,  // 5: braid.usage.v1.Report.missing:type_name -> braid.usage.v1.Range
+	2,  // 6: braid.usage.v1.Report.busiest:type_name -> braid.usage.v1.Row
+	0,  // 7: braid.usage.v1.Report.order:type_name -> braid.usage.v1.Order
+	1,  // 8: braid.usage.v1.PageRequest.query:type_name -> braid.usage.v1.Request
+	2,  // 9: braid.usage.v1.Page.edges:type_name -> braid.usage.v1.Row
+	3,  // 10: braid.usage.v1.Page.inner:type_name -> braid.usage.v1.Report
+	1,  // 11: braid.usage.v1.Usage.Measure:input_type -> braid.usage.v1.Request
+	3,  // 12: braid.usage.v1.Usage.Measure:output_type -> braid.usage.v1.Report
+	12, // [12:13] is the sub-list for method output_type
+	11, // [11:12] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_server_usage_usagepb_usage_proto_init() }
@@ -699,13 +790,14 @@ func file_cmd_internal_server_usage_usagepb_usage_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc), len(file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc)),
-			NumEnums:      0,
+			NumEnums:      1,
 			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_cmd_internal_server_usage_usagepb_usage_proto_goTypes,
 		DependencyIndexes: file_cmd_internal_server_usage_usagepb_usage_proto_depIdxs,
+		EnumInfos:         file_cmd_internal_server_usage_usagepb_usage_proto_enumTypes,
 		MessageInfos:      file_cmd_internal_server_usage_usagepb_usage_proto_msgTypes,
 	}.Build()
 	File_cmd_internal_server_usage_usagepb_usage_proto = out.File
