@@ -12,6 +12,7 @@ import (
 
 	"braid/cmd/internal/server/admin"
 	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/server/admin/clustersize"
 	"braid/cmd/internal/server/admin/copying"
 	"braid/raftstore/raftid"
 )
@@ -212,6 +213,9 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		setting = "single group with a replica on every member"
 	}
 	text, n := fmt.Sprintf("\ncluster version %d; %s\n", st.ClusterVersion, setting), statusNames(st)
+	if size := clustersize.FromStatus(st); size != nil {
+		text += size.Line()
+	}
 	for _, s := range st.Stores {
 		if s.Unfit {
 			text += n.of(s.Id) + " is a last choice for leadership; its log says why\n"
@@ -292,7 +296,8 @@ func printStoresJSON(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		Waits          []wait            `json:"waits"`
 		Resizing       uint64            `json:"regionsResizing"`
 		Copying        *copying.Progress `json:"copying,omitempty"`
-	}{st.ClusterVersion, st.RegionReplicas, []storeJSON{}, []move{}, []merge{}, []wait{}, st.VoterCounts.GetRegionsResizing(), copying.From(st.Progress)}
+		Size           *clustersize.Size `json:"size,omitempty"`
+	}{st.ClusterVersion, st.RegionReplicas, []storeJSON{}, []move{}, []merge{}, []wait{}, st.VoterCounts.GetRegionsResizing(), copying.From(st.Progress), clustersize.FromStatus(st)}
 	for _, s := range st.Stores {
 		out.Stores = append(out.Stores, storeToJSON(s))
 	}

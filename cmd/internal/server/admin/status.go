@@ -87,7 +87,7 @@ func (v *View) Status(pd *adminpb.PDStatusResponse) *adminpb.ClusterStatusRespon
 	resp.WaitCounts, resp.Progress = countWaits(v.Waiting), v.Scheduler.GetProgress()
 	for _, load := range v.Scheduler.GetStores() {
 		if st := stores[raftid.StoreID(load.Id)]; st != nil {
-			st.Incoming = load.Incoming
+			st.Incoming, st.RegionBytes = load.Incoming, load.Bytes
 		}
 	}
 	return resp

@@ -44,7 +44,7 @@ func (d *Disk) serveStatus(_ raftid.StoreID, claim *spaceclaim.Request, reply fu
 	s := d.cfg.Space.Status()
 	reply(&adminpb.StoreDisk{
 		LogicalBytes: uint64(max(d.cfg.Engine.LogicalBytes(), 0)), PhysicalBytes: uint64(s.Physical), AvailableBytes: uint64(s.Available),
-		Slow: d.slow(), RoomBytes: new(d.room()),
+		Slow: d.slow(), RoomBytes: new(d.room()), LiveKeys: new(uint64(max(d.cfg.Engine.LiveKeys(), 0))),
 	}, nil)
 }
 

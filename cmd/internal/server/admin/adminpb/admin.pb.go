@@ -1923,10 +1923,11 @@ type StoreStatus struct {
 	Replicas      uint64                 `protobuf:"varint,5,opt,name=replicas,proto3" json:"replicas,omitempty"` // of regions, learners included
 	Learners      uint64                 `protobuf:"varint,6,opt,name=learners,proto3" json:"learners,omitempty"`
 	Leaders       uint64                 `protobuf:"varint,7,opt,name=leaders,proto3" json:"leaders,omitempty"`
-	PdRole        string                 `protobuf:"bytes,8,opt,name=pd_role,json=pdRole,proto3" json:"pd_role,omitempty"` // "leader", a peer's role, or empty without a replica of the placement group
-	Disk          *StoreDisk             `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`                   // unset if the store did not respond
-	Incoming      *Backlog               `protobuf:"bytes,10,opt,name=incoming,proto3" json:"incoming,omitempty"`          // unset if the scheduler did not respond
-	Unfit         bool                   `protobuf:"varint,11,opt,name=unfit,proto3" json:"unfit,omitempty"`               // it is a last choice for leadership; never set by or for releases before 0.7
+	PdRole        string                 `protobuf:"bytes,8,opt,name=pd_role,json=pdRole,proto3" json:"pd_role,omitempty"`                  // "leader", a peer's role, or empty without a replica of the placement group
+	Disk          *StoreDisk             `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`                                    // unset if the store did not respond
+	Incoming      *Backlog               `protobuf:"bytes,10,opt,name=incoming,proto3" json:"incoming,omitempty"`                           // unset if the scheduler did not respond
+	Unfit         bool                   `protobuf:"varint,11,opt,name=unfit,proto3" json:"unfit,omitempty"`                                // it is a last choice for leadership; never set by or for releases before 0.7
+	RegionBytes   uint64                 `protobuf:"varint,12,opt,name=region_bytes,json=regionBytes,proto3" json:"region_bytes,omitempty"` // the size of its regions on disk; zero if the scheduler did not respond
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2038,6 +2039,13 @@ func (x *StoreStatus) GetUnfit() bool {
 	return false
 }
 
+func (x *StoreStatus) GetRegionBytes() uint64 {
+	if x != nil {
+		return x.RegionBytes
+	}
+	return 0
+}
+
 type StoreDisk struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	LogicalBytes   uint64                 `protobuf:"varint,1,opt,name=logical_bytes,json=logicalBytes,proto3" json:"logical_bytes,omitempty"`    // all versions, uncompressed
@@ -2046,6 +2054,7 @@ type StoreDisk struct {
 	Slow           bool                   `protobuf:"varint,4,opt,name=slow,proto3" json:"slow,omitempty"` // a recent write took over a second
 	// The logical bytes that still fit above the headroom and below the quota; unset by releases through 0.8.
 	RoomBytes     *uint64 `protobuf:"varint,5,opt,name=room_bytes,json=roomBytes,proto3,oneof" json:"room_bytes,omitempty"`
+	LiveKeys      *uint64 `protobuf:"varint,6,opt,name=live_keys,json=liveKeys,proto3,oneof" json:"live_keys,omitempty"` // unset by releases through 0.8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2111,6 +2120,13 @@ func (x *StoreDisk) GetSlow() bool {
 func (x *StoreDisk) GetRoomBytes() uint64 {
 	if x != nil && x.RoomBytes != nil {
 		return *x.RoomBytes
+	}
+	return 0
+}
+
+func (x *StoreDisk) GetLiveKeys() uint64 {
+	if x != nil && x.LiveKeys != nil {
+		return *x.LiveKeys
 	}
 	return 0
 }
@@ -2418,7 +2434,7 @@ const file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc = "" +
 	"\aregions\x18\x02 \x01(\x04R\aregions\x12)\n" +
 	"\x10regions_resizing\x18\x03 \x01(\x04R\x0fregionsResizing\x12\x1f\n" +
 	"\vpd_resizing\x18\x04 \x01(\bR\n" +
-	"pdResizing\"\xc2\x02\n" +
+	"pdResizing\"\xe5\x02\n" +
 	"\vStoreStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2431,15 +2447,19 @@ const file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x04disk\x18\t \x01(\v2\x19.braid.admin.v1.StoreDiskR\x04disk\x123\n" +
 	"\bincoming\x18\n" +
 	" \x01(\v2\x17.braid.admin.v1.BacklogR\bincoming\x12\x14\n" +
-	"\x05unfit\x18\v \x01(\bR\x05unfit\"\xc7\x01\n" +
+	"\x05unfit\x18\v \x01(\bR\x05unfit\x12!\n" +
+	"\fregion_bytes\x18\f \x01(\x04R\vregionBytes\"\xf7\x01\n" +
 	"\tStoreDisk\x12#\n" +
 	"\rlogical_bytes\x18\x01 \x01(\x04R\flogicalBytes\x12%\n" +
 	"\x0ephysical_bytes\x18\x02 \x01(\x04R\rphysicalBytes\x12'\n" +
 	"\x0favailable_bytes\x18\x03 \x01(\x04R\x0eavailableBytes\x12\x12\n" +
 	"\x04slow\x18\x04 \x01(\bR\x04slow\x12\"\n" +
 	"\n" +
-	"room_bytes\x18\x05 \x01(\x04H\x00R\troomBytes\x88\x01\x01B\r\n" +
-	"\v_room_bytes\"\xad\x01\n" +
+	"room_bytes\x18\x05 \x01(\x04H\x00R\troomBytes\x88\x01\x01\x12 \n" +
+	"\tlive_keys\x18\x06 \x01(\x04H\x01R\bliveKeys\x88\x01\x01B\r\n" +
+	"\v_room_bytesB\f\n" +
+	"\n" +
+	"_live_keys\"\xad\x01\n" +
 	"\n" +
 	"MoveStatus\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x1d\n" +
