@@ -51,6 +51,7 @@ func (n *Node) startGateway() error {
 	if err != nil {
 		return err
 	}
+	n.registry.MustRegister(n.admin.SizeMetrics())
 	view := &clusterView{n.store.Disk, n}
 	settings := gateway.Config{
 		Services: gateway.Services{
@@ -66,7 +67,7 @@ func (n *Node) startGateway() error {
 		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
 		SnapshotDir: func() string { return scratchDir(n.dataDir, n.cfg) }, SnapshotSpace: n.space.SnapshotBytesMax, DataLost: n.disk.Lost(),
-		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey, n.usage, n.limits), ConfirmedPages: []string{usage.PagePath},
+		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.peers.Self, n.survey, n.usage, n.limits), ConfirmedPages: []string{usage.PagePath},
 		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe, ObserveKey: n.usage.Observe,
 		KeyedMetrics: gateway.KeyedMetrics{
 			ForRoot: n.limits.Metrics(!cfg.MetricsOmitTenants), ForAnyone: n.limits.Metrics(cfg.MetricsShowTenants),

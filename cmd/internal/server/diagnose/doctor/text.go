@@ -21,19 +21,25 @@ func Printable(s string) string {
 	return strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
 }
 
-// KeyText returns the printable beginning of a key.
-func KeyText(key []byte) string {
-	if len(key) > keyBytesMax {
-		return Printable(string(key[:keyBytesMax])) + "..."
+// beginning returns at most n bytes of a key as printable text, without a part of a character.
+func beginning(key []byte, n int) string {
+	if len(key) <= n {
+		return Printable(string(key))
 	}
-	return Printable(string(key))
+	end := 0
+	for i := range string(key[:min(len(key), n+utf8.UTFMax)]) {
+		if i <= n {
+			end = i
+		}
+	}
+	return Printable(string(key[:end])) + "..."
 }
 
 // quoteKey also bounds the escaped text, which is four times as long as a binary key.
 func quoteKey(key []byte) string {
-	text := KeyText(key)
-	for n := min(len(key), keyBytesMax); utf8.RuneCountInString(text) > keyBytesMax+len("..."); n-- {
-		text = Printable(string(key[:n])) + "..."
+	text := beginning(key, keyBytesMax)
+	for n := min(len(key), keyBytesMax) - 1; utf8.RuneCountInString(text) > keyBytesMax+len("..."); n-- {
+		text = beginning(key, n)
 	}
 	return `"` + strings.ReplaceAll(text, `"`, `\"`) + `"`
 }

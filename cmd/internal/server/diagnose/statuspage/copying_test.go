@@ -39,7 +39,7 @@ func (f filling) Examine(ctx context.Context, req *doctorpb.ExamineRequest) (*do
 
 func TestViewOfCopies(t *testing.T) {
 	get := func(copiesLeft uint64) (v view) {
-		if err := json.Unmarshal(request(New(filling{4, copiesLeft}, nil, nil), "GET", "view").Body.Bytes(), &v); err != nil {
+		if err := json.Unmarshal(request(New(1, filling{4, copiesLeft}, nil, nil), "GET", "view").Body.Bytes(), &v); err != nil {
 			t.Fatal(err)
 		}
 		return v

@@ -19,7 +19,7 @@ func (f flooded) Examine(ctx context.Context, req *doctorpb.ExamineRequest) (*do
 
 func TestViewShowsOverload(t *testing.T) {
 	var v view
-	if err := json.Unmarshal(request(New(flooded{1}, nil, nil), "GET", "view").Body.Bytes(), &v); err != nil {
+	if err := json.Unmarshal(request(New(1, flooded{1}, nil, nil), "GET", "view").Body.Bytes(), &v); err != nil {
 		t.Fatal(err)
 	}
 	if len(v.Findings) != 1 || v.Findings[0].Code != "overloaded" || !strings.HasSuffix(v.Findings[0].Summary, `"/<b>\x1b/"`) {

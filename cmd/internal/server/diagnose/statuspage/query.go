@@ -29,23 +29,29 @@ var orders = map[string]func(a, b region) int{
 	"load": func(a, b region) int { return cmp.Compare(b.load, a.load) },
 }
 
-func parseQuery(values url.Values) (q query, err error) {
-	if q.order = orders[cmp.Or(values.Get("sort"), "key")]; q.order == nil {
-		return q, errors.New("sort must be key, size or load")
+// parseQuery leaves out what is invalid, and returns that as an error. A typo must not hide the cluster's health.
+func parseQuery(values url.Values) (query, error) {
+	q := query{order: orders[cmp.Or(values.Get("sort"), "key")], maxAge: refreshAge}
+	var errs []error
+	if q.order == nil {
+		q.order = orders["key"]
+		errs = append(errs, errors.New("sort must be key, size or load"))
 	}
-	for name, n := range map[string]*uint64{"first": &q.first, "last": &q.last, "page": &q.page} {
-		if *n, err = strconv.ParseUint(cmp.Or(values.Get(name), "0"), 10, 64); err != nil {
-			return q, fmt.Errorf("%s must be a number", name)
+	number := func(name string) uint64 {
+		n, err := strconv.ParseUint(cmp.Or(values.Get(name), "0"), 10, 64)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s must be a number", name))
+			return 0
 		}
+		return n
 	}
-	if q.prefix, err = usageview.ParsePrefix(values.Get("prefix")); err != nil {
-		return q, err
-	}
-	q.maxAge = refreshAge
+	q.first, q.last, q.page = number("first"), number("last"), number("page")
+	prefix, err := usageview.ParsePrefix(values.Get("prefix"))
+	q.prefix = prefix
 	if values.Has("cached") {
 		q.maxAge = browseAge
 	}
-	return q, nil
+	return q, errors.Join(append(errs, err)...)
 }
 
 // selection returns the regions that can hold keys with the prefix, from first through last.

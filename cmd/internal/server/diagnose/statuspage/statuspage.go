@@ -9,6 +9,7 @@ import (
 	"context"
 	"embed"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 	"braid/cmd/internal/server/diagnose/usageview"
 	"braid/cmd/internal/server/limit/limitpb"
 	"braid/cmd/internal/server/usage"
+	"braid/raftstore/raftid"
 )
 
 //go:embed assets
@@ -53,6 +55,7 @@ type snapshot struct {
 }
 
 type page struct {
+	self      raftid.StoreID
 	source    Source
 	usage     *usage.Service
 	limits    limitpb.LimitsServer
@@ -60,9 +63,9 @@ type page struct {
 	examining chan struct{} // a lock whose wait can be cancelled
 }
 
-// New returns the handler for /status/.
-func New(source Source, sizes *usage.Service, limits limitpb.LimitsServer) http.Handler {
-	p := &page{source: source, usage: sizes, limits: limits, examining: make(chan struct{}, 1)}
+// New returns the handler for /status/ of the member self.
+func New(self raftid.StoreID, source Source, sizes *usage.Service, limits limitpb.LimitsServer) http.Handler {
+	p := &page{self: self, source: source, usage: sizes, limits: limits, examining: make(chan struct{}, 1)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status/view", p.serveView)
 	mux.HandleFunc("GET "+usage.PagePath, p.serveUsage)
@@ -94,30 +97,36 @@ func (p *page) serveSurvey(w http.ResponseWriter, r *http.Request) {
 }
 
 func (p *page) serveUsage(w http.ResponseWriter, r *http.Request) {
-	if prefix, err := usageview.ParsePrefix(r.URL.Query().Get("prefix")); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-	} else if report, err := p.usage.Scan(r.Context(), usage.Query{Prefix: prefix, Depth: 1, Top: 20, Rates: true}); err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	} else {
-		view := usageview.New(report)
-		view.AddTenants(p.limits.List(r.Context(), &limitpb.ListRequest{}))
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(view) // fails only if the viewer has gone
-	}
-}
-
-func (p *page) serveView(w http.ResponseWriter, r *http.Request) {
-	q, err := parseQuery(r.URL.Query())
-	if err != nil {
+	prefix, prefixErr := usageview.ParsePrefix(r.URL.Query().Get("prefix"))
+	order, orderErr := usageview.ParseOrder(cmp.Or(r.URL.Query().Get("sort"), "size"))
+	if err := errors.Join(prefixErr, orderErr); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+	report, err := p.usage.Scan(r.Context(), usage.Query{Prefix: prefix, Depth: 1, Top: 20, Order: order, Rates: true})
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	view := usageview.New(report)
+	view.CheckOrder(order, report.Order)
+	view.AddTenants(p.limits.List(r.Context(), &limitpb.ListRequest{}))
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(view) // fails only if the viewer has gone
+}
+
+func (p *page) serveView(w http.ResponseWriter, r *http.Request) {
+	q, queryErr := parseQuery(r.URL.Query())
 	s, err := p.snapshot(r.Context(), q.maxAge)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
 	v, ranges := s.view(q)
+	v.Server, v.Others = s.Name(uint64(p.self)), s.otherPages(uint64(p.self))
+	if queryErr != nil {
+		v.QueryError = queryErr.Error()
+	}
 	histories := p.source.History(r.Context(), ranges)
 	v.Heat, v.Requests = sumHistories(histories, len(v.Columns)), sumRequests(histories)
 	body, err := json.Marshal(v)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 )
 
@@ -41,7 +42,7 @@ func request(h http.Handler, method, path string) *httptest.ResponseRecorder {
 }
 
 func TestViewOfManyRegions(t *testing.T) {
-	h := New(regionCount(10_000), nil, nil)
+	h := New(1, regionCount(10_000), nil, nil)
 	for query, want := range map[string]string{
 		"":                     "10000 regions, 200 columns, rows 1-20",
 		"sort=size":            "10000 regions, 200 columns, rows 10000-9981",
@@ -65,11 +66,39 @@ func TestViewOfManyRegions(t *testing.T) {
 	}
 }
 
+func TestInvalidQueryIsIgnored(t *testing.T) {
+	h := New(1, regionCount(30), nil, nil)
+	for query, want := range map[string]string{"page=-1": "page must", "sort=age": "sort must", "prefix=k%5C": "invalid escape", "prefix=k": ""} {
+		var v view
+		if err := json.Unmarshal(request(h, "GET", "view?"+query).Body.Bytes(), &v); err != nil {
+			t.Fatalf("%s: %v", query, err)
+		}
+		if v.Selected != 30 || !strings.HasPrefix(v.QueryError, want) || (v.QueryError == "") != (want == "") {
+			t.Errorf("%s: %d regions and the error %q, want all and %q", query, v.Selected, v.QueryError, want)
+		}
+	}
+}
+
+func TestBoundariesLookDifferent(t *testing.T) {
+	long := "l" + strings.Repeat("é", 100)
+	keys := []string{"", "a ", "a  ", long + "1" + long, long + "2", `z"`}
+	survey := &doctorpb.Survey{}
+	for i, start := range keys {
+		survey.Regions = append(survey.Regions, &doctorpb.Group{StartKey: []byte(start), EndKey: []byte(keys[(i+1)%len(keys)])})
+	}
+	s := &snapshot{Cluster: doctor.NewCluster(survey)}
+	for i, want := range []string{`"a\x20"`, `"a\x20\x20"`, `"léééééé"…"éééé1léé"…`, `"léééééé"…"éééé2"`, `"z\""`} {
+		if got := s.boundary([]byte(keys[i+1]), 14); got.Head+got.Tail != want {
+			t.Errorf("got %s%s, want %s", got.Head, got.Tail, want)
+		}
+	}
+}
+
 func TestRoutes(t *testing.T) {
-	h := New(regionCount(0), nil, nil)
+	h := New(1, regionCount(0), nil, nil)
 	for line, want := range map[string]int{
 		"GET ": 200, "GET main.js": 200, "GET view": 200, "GET missing": 404, "POST view": 405,
-		"GET view?page=-1": 400, "GET view?sort=age": 400, "GET view?prefix=%5C": 400, "GET usage?prefix=%5C": 400,
+		"GET usage?sort=age": 400, "GET usage?prefix=%5C": 400,
 	} {
 		method, path, _ := strings.Cut(line, " ")
 		if w := request(h, method, path); w.Code != want || !strings.HasPrefix(w.Header().Get("Content-Security-Policy"), "default-src 'none'") {

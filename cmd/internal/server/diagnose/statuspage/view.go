@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/server/admin/clustersize"
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/diagnose/survey"
@@ -19,7 +20,7 @@ const (
 	movesMax    = 7
 )
 
-// view is everything that the page shows. Keys are printable text, and nodes are named by hexadecimal id.
+// view is everything that the page shows. Nodes are named by hexadecimal id.
 type view struct {
 	doctor.Diagnosis
 	Time        time.Time `json:"time"`
@@ -31,12 +32,18 @@ type view struct {
 	Running     int       `json:"running"`
 	Requests    requests  `json:"requests"`
 
-	Selected int      `json:"selected"` // regions
-	Columns  []column `json:"columns"`
-	Heat     heat     `json:"heat"`
-	Rows     []row    `json:"rows"`
-	Page     int      `json:"page"`
-	Pages    int      `json:"pages"`
+	Size *clustersize.Size `json:"size"`
+	// Server is the name of the node that serves the page. Others are the pages to use when it fails.
+	Server string `json:"server"`
+	Others []link `json:"others"`
+
+	QueryError string   `json:"queryError,omitempty"` // what was ignored
+	Selected   int      `json:"selected"`             // regions
+	Columns    []column `json:"columns"`
+	Heat       heat     `json:"heat"`
+	Rows       []row    `json:"rows"`
+	Page       int      `json:"page"`
+	Pages      int      `json:"pages"`
 }
 
 // column is one or more adjacent regions on the key axis.
@@ -44,8 +51,8 @@ type column struct {
 	First    uint64 `json:"first"`
 	Last     uint64 `json:"last"`
 	Regions  int    `json:"regions"`
-	Start    string `json:"start"`
-	End      string `json:"end"`
+	Start    *key   `json:"start"`
+	End      *key   `json:"end"`
 	Bytes    uint64 `json:"bytes"`
 	NoQuorum int    `json:"noQuorum"`
 	// NoQuorumSeconds is for how long a region has certainly had no quorum.
@@ -70,8 +77,8 @@ type heat struct {
 
 type row struct {
 	ID        uint64              `json:"id"`
-	Start     string              `json:"start"`
-	End       string              `json:"end"`
+	Start     *key                `json:"start"`
+	End       *key                `json:"end"`
 	Leader    string              `json:"leader"`
 	Quorum    bool                `json:"quorum"`
 	Replicas  []replica           `json:"replicas"`
@@ -118,7 +125,7 @@ func byZone(a, b doctor.Node) int {
 
 // view returns a view without what happened over time, and the request for that.
 func (s *snapshot) view(q query) (*view, *doctorpb.HistoryRequest) {
-	v := &view{Diagnosis: s.diagnosis, Time: s.at, SingleGroup: s.SingleGroup, Notice: standbyNotice(s.StandbyStatus())}
+	v := &view{Diagnosis: s.diagnosis, Time: s.at, SingleGroup: s.SingleGroup, Notice: standbyNotice(s.StandbyStatus()), Size: s.size()}
 	if p := v.Copying; p != nil && p.CopiesLeft > 0 {
 		v.CopyNotice = p.Summary
 	}
@@ -179,7 +186,8 @@ func (s *snapshot) outage(g *doctorpb.Group) time.Duration {
 func (s *snapshot) column(regions []region) column {
 	first, last := regions[0], regions[len(regions)-1]
 	c := column{
-		First: first.Id, Last: last.Id, Regions: len(regions), Start: doctor.KeyText(first.StartKey), End: doctor.KeyText(last.EndKey),
+		First: first.Id, Last: last.Id, Regions: len(regions),
+		Start: s.boundary(first.StartKey, columnKeyBytes), End: s.boundary(last.EndKey, columnKeyBytes),
 		Nodes: map[string]share{},
 	}
 	for _, r := range regions {
@@ -235,7 +243,8 @@ func (s *snapshot) row(r region) row {
 		replicas = append(replicas, x)
 	}
 	return row{
-		ID: r.Id, Start: doctor.KeyText(r.StartKey), End: doctor.KeyText(r.EndKey), Leader: nodeID(r.leader), Quorum: s.HasQuorum(r.Group),
+		ID: r.Id, Start: s.boundary(r.StartKey, rowKeyBytes), End: s.boundary(r.EndKey, rowKeyBytes),
+		Leader: nodeID(r.leader), Quorum: s.HasQuorum(r.Group),
 		Replicas: replicas, Bytes: r.bytes, Load: r.load, Positions: s.Replica(r.Id, r.leader).GetPositions(),
 	}
 }

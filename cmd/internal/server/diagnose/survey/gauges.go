@@ -58,7 +58,7 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 		},
 		Storage: &doctorpb.Storage{
 			LogicalBytes: uint64(max(c.Engine.LogicalBytes(), 0)), QuotaBytes: uint64(max(c.Flags.QuotaBytes, 0)), LiveKeys: c.Engine.LiveKeys(),
-			AutoCompaction: err == nil && compaction.Enabled(), RetentionWarning: compaction.Warning,
+			AutoCompaction: err == nil && compaction.Enabled(), RetentionWarning: compaction.Warning, PhysicalBytes: new(uint64(space.Physical)),
 		},
 	}
 	if err := c.Stalls.Gone(); err != nil {

@@ -1433,6 +1433,7 @@ type Storage struct {
 	AutoCompaction    bool                   `protobuf:"varint,6,opt,name=auto_compaction,json=autoCompaction,proto3" json:"auto_compaction,omitempty"`
 	WriteStalled      bool                   `protobuf:"varint,7,opt,name=write_stalled,json=writeStalled,proto3" json:"write_stalled,omitempty"`            // at both ends of the observation
 	RetentionWarning  string                 `protobuf:"bytes,8,opt,name=retention_warning,json=retentionWarning,proto3" json:"retention_warning,omitempty"` // why --auto-compaction-retention is probably a mistake
+	PhysicalBytes     *uint64                `protobuf:"varint,9,opt,name=physical_bytes,json=physicalBytes,proto3,oneof" json:"physical_bytes,omitempty"`   // the files of the WAL and the engine; unset by releases through 0.8
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1521,6 +1522,13 @@ func (x *Storage) GetRetentionWarning() string {
 		return x.RetentionWarning
 	}
 	return ""
+}
+
+func (x *Storage) GetPhysicalBytes() uint64 {
+	if x != nil && x.PhysicalBytes != nil {
+		return *x.PhysicalBytes
+	}
+	return 0
 }
 
 type Memory struct {
@@ -2215,7 +2223,7 @@ const file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "
 	"\bheadroom\x18\x06 \x01(\x04R\bheadroom\x12\x18\n" +
 	"\afilling\x18\a \x01(\bR\afilling\x12!\n" +
 	"\flacks_inodes\x18\b \x01(\bR\vlacksInodes\x12\x12\n" +
-	"\x04gone\x18\t \x01(\tR\x04gone\"\xc2\x02\n" +
+	"\x04gone\x18\t \x01(\tR\x04gone\"\x81\x03\n" +
 	"\aStorage\x12#\n" +
 	"\rlogical_bytes\x18\x01 \x01(\x04R\flogicalBytes\x12\x1f\n" +
 	"\vquota_bytes\x18\x02 \x01(\x04R\n" +
@@ -2225,7 +2233,9 @@ const file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "
 	"\x13compact_age_seconds\x18\x05 \x01(\x01R\x11compactAgeSeconds\x12'\n" +
 	"\x0fauto_compaction\x18\x06 \x01(\bR\x0eautoCompaction\x12#\n" +
 	"\rwrite_stalled\x18\a \x01(\bR\fwriteStalled\x12+\n" +
-	"\x11retention_warning\x18\b \x01(\tR\x10retentionWarning\"w\n" +
+	"\x11retention_warning\x18\b \x01(\tR\x10retentionWarning\x12*\n" +
+	"\x0ephysical_bytes\x18\t \x01(\x04H\x00R\rphysicalBytes\x88\x01\x01B\x11\n" +
+	"\x0f_physical_bytes\"w\n" +
 	"\x06Memory\x12\x16\n" +
 	"\x06budget\x18\x01 \x01(\x04R\x06budget\x12\x18\n" +
 	"\awaiting\x18\x02 \x01(\x04R\awaiting\x12\x1a\n" +
@@ -2361,6 +2371,7 @@ func file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_init() {
 	if File_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto != nil {
 		return
 	}
+	file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

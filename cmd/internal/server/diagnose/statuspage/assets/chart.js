@@ -85,7 +85,7 @@ export class Chart {
   // text drops the beginning of what does not fit: neighboring keys and node names differ at the end.
   #text(text, x, y, width, {align = 'left', font = `12px ${theme('sans')}`, color = 'muted'} = {}) {
     Object.assign(this.#ctx, {font, textAlign: align, textBaseline: 'middle', fillStyle: theme(color)});
-    while (text.length > 2 && this.#ctx.measureText(text).width > width) text = `…${text.slice(2)}`;
+    while ([...text].length > 2 && this.#ctx.measureText(text).width > width) text = `…${[...text].slice(2).join('')}`;
     this.#ctx.fillText(text, x, y);
   }
 
@@ -101,7 +101,7 @@ export class Chart {
     const peak = Math.max(0, ...this.#columns.map(c => c.bytes)), bottom = top + sizeHeight;
     this.#title('Estimated size on disk, colored by leader', top);
     if (peak) this.#label(bytes(peak), top + 6);
-    else if (!this.#columns.some(c => c.noQuorum)) this.#text('No data has been flushed yet.', gutter, top + sizeHeight / 2, Infinity);
+    else if (!this.#columns.some(c => c.noQuorum)) this.#text('No data has been measured yet.', gutter, top + sizeHeight / 2, Infinity);
     this.#label('0', bottom - 5);
     this.#fill(theme('line'), [gutter, bottom, this.#width - gutter, 1]);
     this.#columns.forEach((column, i) => {
@@ -189,8 +189,9 @@ export class Chart {
       if (room < 80) break;
       this.#fill(theme('muted'), [this.#x(i), top, 1, 18]);
       const {start} = this.#columns[i];
-      // The end of a key that the server has truncated says nothing.
-      const text = start.endsWith('...') ? `${start.slice(0, Math.floor(room / 7) - 1)}…` : start || '(first key)';
+      // The beginning of the tail tells a key from its neighbors, so that must stay in view.
+      const tail = [...start?.tail ?? ''], fits = Math.floor(room / 7) - 2;
+      const text = start ? start.head + tail.slice(0, fits).join('') + (tail.length > fits ? '…' : '') : '(first key)';
       this.#text(text, this.#x(i) + 5, top + 13, room, {font: `11px ${theme('mono')}`});
     }
   }

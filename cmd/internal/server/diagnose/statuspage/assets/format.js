@@ -25,8 +25,12 @@ export const ago = seconds => seconds < 120 ? `${seconds} s ago` : `${number(sec
 // clock shows the date too, unless it is that of now.
 export const clock = (time, now) => time.toDateString() === now.toDateString() ? time.toLocaleTimeString() : time.toLocaleString();
 
+// keyCode shows a quoted key. Where it does not fit, the head gives way first, since the tail tells it from its neighbors.
+export const keyCode = ({head, tail}) =>
+  Object.assign(el('code', '', el('span', head.length > 8 ? 'head' : 'whole', head), el('span', 'tail', tail)), {title: head + tail});
+
 // bound shows a region's start or end key, or a word if it has none.
-export const bound = (key, word) => key ? el('code', '', key) : el('span', 'note', word);
+export const bound = (key, word) => key ? keyCode(key) : el('span', 'note', word);
 
 // Red is left out, because it marks a lost quorum.
 const palette = ['#3b6fd4', '#14957f', '#d98a1f', '#8a5cd0', '#2ba6cf', '#7c9a2c', '#c760a5', '#8d7355', '#66758f'];

@@ -1,20 +1,17 @@
 // Everything on the page except the plots.
-import {$, bound, bytes, clock, count, el, isDead, nodeColor, number, zoneHeading} from './format.js';
+import {$, bound, bytes, clock, count, el, isDead, keyCode, nodeColor, number, zoneHeading} from './format.js';
+import {keyed, patch} from './patch.js';
 
 const badge = (tone, text) => el('span', `badge ${tone}`, text);
 
-// fill replaces an element's content, unless the user has selected text in it to copy, or has opened a key.
-function fill(selector, ...children) {
-  const element = $(selector), selection = getSelection();
-  const copying = !selection.isCollapsed && element.contains(selection.anchorNode);
-  const inUse = document.hasFocus() && (copying || element.contains(document.activeElement));
-  if (!inUse) element.replaceChildren(...children);
-}
+const fill = (selector, ...children) => patch($(selector), ...children);
 
-// Each column is [title, class, function that gives an item's cell]. heading gives the content of a row before an item, if any.
+// Each column is [title, class, function that gives an item's cell]. An item's id, if it has one, keeps its row in use
+// when rows come and go. heading gives the content of a row before an item, if any.
 export function table(selector, items, columns, heading = () => null) {
   const rows = (item, index) => {
-    const row = el('tr', '', ...columns.map(([, className, cell]) => el('td', className, cell(item)))), content = heading(index);
+    const cells = columns.map(([, className, cell]) => el('td', className, cell(item)));
+    const row = keyed(item.id ?? '', el('tr', '', ...cells)), content = heading(index);
     return content ? [el('tr', 'zone', Object.assign(el('th', '', ...content), {colSpan: columns.length})), row] : [row];
   };
   fill(selector,
@@ -23,7 +20,7 @@ export function table(selector, items, columns, heading = () => null) {
 }
 
 // clipped builds an element whose text may not fit.
-export const clipped = (tag, className, text) => Object.assign(el(tag, className, text), {title: text});
+const clipped = (tag, className, text) => Object.assign(el(tag, className, text), {title: text});
 
 function nodeName(view, id) {
   const node = view.nodes.find(n => n.id === id);
@@ -55,12 +52,15 @@ function showSummary(view) {
   $('#cluster').textContent = `cluster ${view.clusterID} · ${view.singleGroup ? 'single-group' : 'multi-group'}`;
   $('#updated').textContent = `as of ${new Date(view.time).toLocaleTimeString()}`;
   const up = view.nodes.filter(n => n.health === 'up').length;
-  const total = (name, format = number) => format(view.nodes.reduce((sum, n) => sum + (n.figures?.[name] ?? 0), 0));
+  const total = name => number(view.nodes.reduce((sum, n) => sum + (n.figures?.[name] ?? 0), 0));
+  const {size} = view, oneCopy = (value, format) => value === undefined ? 'unknown' : `${size.estimated ? '≈ ' : ''}${format(value)}`;
   fill('#summary', ...[
     ...view.standby ? [['Standby', view.standby.summary, view.standby.phase === 'failed']] : [],
     ['Nodes up', `${up} of ${view.nodes.length}`, up < view.nodes.length],
     ['Regions', number(view.regions)],
-    [view.nodes.every(n => n.figures) ? 'Data, all replicas' : 'Data on live nodes', total('logicalBytes', bytes)],
+    ['Keys', oneCopy(size.keys, number)],
+    ['Data, one copy', oneCopy(size.logicalBytes, bytes)],
+    [size.membersUnreported ? `On disk, without ${count(size.membersUnreported, 'node')}` : 'On disk, all nodes', bytes(size.physicalBytes)],
     ['Requests/s', total('requestsPerSecond')],
     ['Revision', number(view.revision)],
     ['Watchers', total('watchers')],
@@ -70,11 +70,11 @@ function showSummary(view) {
 }
 
 function showFindings(view) {
-  const articles = view.findings.map(f => el('article', '',
+  const articles = view.findings.map(f => keyed([f.code, f.node, f.zone].join(), el('article', '',
     el('div', '',
       el('div', 'heading', badge(f.severity, f.severity), el('h3', '', f.summary), el('span', 'note', `${f.area} · ${f.code}`)),
       el('ul', '', ...f.evidence.map(line => el('li', '', line)))),
-    el('div', '', ...f.next.flatMap(step => [el('p', 'note', step.advice), el('code', '', step.command)]))));
+    el('div', '', ...f.next.flatMap(step => [el('p', 'note', step.advice), el('code', '', step.command)])))));
   const examined = view.nodes.filter(n => n.figures).length;
   const none = el('p', '', el('b', 'healthy', 'No findings. '), `The doctor examined ${examined} of ${count(view.nodes.length, 'node')}.`);
   fill('#findings', ...(articles.length ? articles : [none]));
@@ -134,7 +134,7 @@ function showMoves(view) {
 
 function showRegions(view) {
   const position = (title, name) => [title, 'number', r => r.positions ? number(r.positions[name] ?? 0) : '–'];
-  const key = (text, word) => text ? Object.assign(clipped('code', '', text), {tabIndex: 0}) : bound(text, word);
+  const key = (parts, word) => parts ? Object.assign(keyCode(parts), {tabIndex: 0}) : bound(parts, word);
   const replicas = r => (r.replicas ?? []).flatMap(({node, role}, i) => [i ? ', ' : '', nodeName(view, node), role ? ` (${role})` : '']);
   table('#regions', view.rows, [
     ['Region', '', r => String(r.id)],

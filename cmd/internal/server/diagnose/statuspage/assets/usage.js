@@ -1,8 +1,9 @@
 // The sizes of a prefix's children. A scan reads every key, so it runs only when the user asks.
-import {$, bytes, el, number} from './format.js';
-import {clipped, table} from './panels.js';
+import {$, bytes, el, keyCode, number} from './format.js';
+import {table} from './panels.js';
+import {patch} from './patch.js';
 
-let request;
+let request, measured; // the prefix that was last asked for
 
 const link = (prefix, content) => Object.assign(el('button', '', content), {type: 'button', onclick: () => measure(prefix)});
 
@@ -10,6 +11,15 @@ const link = (prefix, content) => Object.assign(el('button', '', content), {type
 function path(prefix) {
   const segments = prefix.match(/.[^/]*\/?/g) ?? [];
   return [link('', 'all keys'), ...segments.map((text, i) => link(segments.slice(0, i + 1).join(''), el('code', '', text)))];
+}
+
+// quoted writes a prefix like a region's key. Its tail begins shortly before it differs from all other names.
+function quoted(prefix, names) {
+  const characters = text => text.match(/\\(?:x..|u.{4}|U.{8}|.)|./gu) ?? [], own = characters(prefix);
+  const shared = names.filter(name => name !== prefix).map(characters).map(other => [...own, null].findIndex((c, i) => c !== other[i]));
+  const split = Math.max(0, Math.max(0, ...shared) - 8);
+  const escape = part => part.join('').replaceAll('"', '\\"').replaceAll(' ', '\\x20');
+  return keyCode({head: `"${escape(own.slice(0, split))}`, tail: `${escape(own.slice(split))}"`});
 }
 
 // A tenant's fields are absent when they are zero.
@@ -21,7 +31,7 @@ const limitColumns = [
 ];
 
 function show(usage) {
-  const size = r => r.liveBytes + r.historyBytes, rows = [...usage.children];
+  const size = r => r.liveBytes + r.historyBytes, rows = usage.children.map(r => ({...r, id: r.prefix}));
   if (usage.restChildren) rows.push({...usage.rest, label: `${number(usage.restChildren)} more`});
   else if (usage.rest.readsPerSecond || usage.rest.writesPerSecond) rows.push({...usage.rest, label: 'other keys'});
   const largest = Math.max(1, ...rows.map(size)), total = {...usage.total, label: 'total'};
@@ -32,11 +42,11 @@ function show(usage) {
   };
   const name = r => {
     if (r.label) return el('span', 'note', r.label);
-    const text = clipped('code', '', r.prefix);
+    const text = quoted(r.prefix, usage.children.map(child => child.prefix));
     return r.singleKey ? text : link(r.prefix, text);
   };
   const legend = (className, text) => el('span', '', el('i', className), text);
-  document.activeElement.blur(); // the focus would hold the table still
+  const focused = document.activeElement, {busiest} = usage;
   table('#usage', [...rows, total], [
     ['Prefix or key', 'key', name],
     ['', 'share', r => r === total ? '' : el('span', 'bar', part('live', r.liveBytes), part('history', r.historyBytes))],
@@ -48,8 +58,11 @@ function show(usage) {
     ['Wait', 'number', r => `${(1000 * r.meanWaitSeconds).toFixed(1)} ms`],
     ...[...rows, total].some(r => r.tenant) ? limitColumns : [],
   ]);
-  $('#usage-path').replaceChildren(...path(usage.total.prefix));
-  $('#usage-warnings').replaceChildren(...usage.warnings.map(text => el('li', '', text)));
+  patch($('#usage-path'), ...path(usage.total.prefix));
+  patch($('#usage-busiest'), ...busiest ? ['Busiest: ', name(busiest), `, with ${number(busiest.readsPerSecond + busiest.writesPerSecond)} requests/s`] : []);
+  patch($('#usage-warnings'), ...usage.warnings.map(text => el('li', '', text)));
+  // The link that led here may be gone.
+  if (!focused.isConnected) $('#usage-path').lastChild.focus({preventScroll: true});
 }
 
 function showState(tone, text) {
@@ -59,10 +72,11 @@ function showState(tone, text) {
 async function measure(prefix) {
   request?.abort();
   const {signal} = request = new AbortController();
-  $('#usage-prefix').value = prefix;
+  $('#usage-prefix').value = measured = prefix;
   showState('active', 'measuring…');
   try {
-    const response = await fetch(`${location.origin}${location.pathname}usage?${new URLSearchParams({prefix})}`, {signal});
+    const query = new URLSearchParams({prefix, sort: $('#usage-sort').value});
+    const response = await fetch(`${location.origin}${location.pathname}usage?${query}`, {signal});
     if (!response.ok) throw new Error(await response.text());
     show(await response.json());
     showState('', `as of ${new Date().toLocaleTimeString()}`);
@@ -71,6 +85,7 @@ async function measure(prefix) {
   }
 }
 
+$('#usage-sort').onchange = () => measured !== undefined && measure(measured);
 $('#usage-form').onsubmit = event => {
   event.preventDefault();
   measure($('#usage-prefix').value);
