@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -19,8 +20,8 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/config/logbudget"
-	"braid/cmd/internal/server/member/statefulset"
 	"braid/cmd/internal/server/node"
+	"braid/cmd/internal/tools/statefulset"
 )
 
 func statefulSetCommand() *cobra.Command {
@@ -50,6 +51,8 @@ func podStartCommand() *cobra.Command {
 			if s.Connect, err = f.connector(cmd); err != nil {
 				return err
 			}
+			s.JoinFlags = []string{"--join-cacert=" + f.tls.TrustedCAFile, "--join-cert=" + f.tls.CertFile, "--join-key=" + f.tls.KeyFile,
+				fmt.Sprint("--join-insecure-skip-tls-verify=", f.insecureSkipVerify)}
 			initial, err := preparePod(cmd.Context(), cfg, &s)
 			if errors.Is(err, context.Canceled) {
 				return nil // the pod is being deleted
@@ -60,7 +63,14 @@ func podStartCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return syscall.Exec(program, slices.Concat([]string{program}, args, initial), os.Environ())
+			environ := os.Environ()
+			if f.user != "" && strings.HasPrefix(initial[0], "--join=") {
+				initial, environ = append(initial, "--join-user="+f.user), append(environ, "ETCD_JOIN_PASSWORD="+f.password)
+			}
+			if cfg.Zone == "" && slices.Contains(args, "--zone=") { // Kubernetes has not labelled the pod
+				initial = append(initial, "--expect-zone")
+			}
+			return syscall.Exec(program, slices.Concat([]string{program}, args, initial), environ)
 		}}
 	cmd.Flags().StringVar(&s.PodDir, "pod-dir", "", "writable directory that lives as long as the pod")
 	cmd.Flags().StringVar(&s.ReplicasFile, "replicas-file", "", "file with the number of pods")
@@ -77,8 +87,8 @@ func podConfig(args []string, s *statefulset.Starter) (*config.Config, error) {
 	}
 	cfg := p.Config
 	switch {
-	case cfg == nil || p.File != "" || cfg.WALDir != "" || cfg.ForceNewCluster || cfg.Discovery.Enabled():
-		return nil, errors.New("a pod needs a node's flags, without --config-file, --wal-dir, --force-new-cluster and discovery")
+	case cfg == nil || p.File != "" || cfg.WALDir != "" || cfg.ForceNewCluster || cfg.Discovery.Enabled() || cfg.Join.Enabled():
+		return nil, errors.New("a pod needs a node's flags, without --config-file, --wal-dir, --force-new-cluster, --join and discovery")
 	case len(cfg.InitialAdvertisePeerURLs) != 1 || len(cfg.AdvertiseClientURLs) == 0 || len(cfg.ListenMetricsURLs) == 0 || cfg.ListenMetricsURLs[0].Scheme != "http":
 		return nil, errors.New("a pod needs one peer URL, a client URL, and an http URL in --listen-metrics-urls")
 	}
@@ -145,7 +155,7 @@ func shrinkCommand() *cobra.Command {
 		}}
 	cmd.Flags().IntVar(&replicas, "replicas", 0, "number of pods that stay")
 	cmd.Flags().StringVar(&replicasFile, "replicas-file", "", "file with the number of pods so far; unless N is lower, the cluster need not respond")
-	cmd.Flags().Uint16Var(&readyPort, "ready-port", 0, "fail unless the pods that stay, except the highest, pass /readyz on this HTTP port")
+	cmd.Flags().Uint16Var(&readyPort, "ready-port", 0, "fail unless the pods that stay, except the highest, pass /readyz on this HTTP port, and each is ok to stop")
 	f.register(cmd)
 	return cmd
 }

@@ -165,6 +165,7 @@ peer-cert-allowed-cn: braid-member
 #join-key:
 #join-insecure-skip-tls-verify: false
 #join-user:
+#join-password:
 #join-password-file:
 #join-after-removal: false
 

@@ -40,6 +40,7 @@ zones:
   label: topology.kubernetes.io/zone
   # How a member learns its zone:
   #   pod:  from the pod's own label, which Kubernetes 1.35 and later copy from the node. Needs no permission.
+  #         braid doctor reports pods that have no such label.
   #   node: an init container reads the node. Creates a ClusterRole that may get nodes.
   #   none: members have no zone, and pods are not spread over zones.
   source: pod

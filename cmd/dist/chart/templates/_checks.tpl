@@ -1,7 +1,7 @@
 {{/* Fails for values with which a pod would not start, and that the schema cannot express. */}}
 {{- define "braid.check" -}}
 {{- $v := .Values -}}
-{{- $managed := "name|data-dir|wal-dir|config-file|force-new-cluster|region-replicas|listen-(client|peer|metrics)-urls|advertise-client-urls|initial-(cluster|advertise)[a-z-]*" -}}
+{{- $managed := "name|data-dir|wal-dir|config-file|force-new-cluster|join[a-z-]*|region-replicas|listen-(client|peer|metrics)-urls|advertise-client-urls|initial-(cluster|advertise)[a-z-]*" -}}
 {{- range $v.extraArgs -}}
   {{- if regexMatch (printf "^--((%s)(=|$)|discovery-(srv|token|endpoints)=.)" $managed) . -}}
     {{- fail (printf "extraArgs cannot hold %s: the chart manages that flag" .) -}}

@@ -106,6 +106,8 @@ type Config struct {
 	RegionLeaders string
 	// Zone is this node's failure domain, or empty.
 	Zone string
+	// ExpectZone says that the node was meant to get a Zone.
+	ExpectZone bool
 	// LastChoice says that this node should lead only if no other can.
 	LastChoice bool
 	// StoreRepairAfter is how long a store is unreachable before its replicas are replaced; negative for never.

@@ -224,7 +224,7 @@ func (n *Node) openDiagnostics() {
 		Joining: n.identity.Joining, InitialMode: n.initialMode(), ElectionTimeout: n.cfg.ElectionTimeout(),
 		Oracle: n.oracle, Store: n.store, Raft: n.raft, WAL: n.wal,
 	})
-	n.zones = zones.NewTracker(zones.Config{Zone: n.cfg.Zone, Peers: n.peers, Placement: n.oracle, Logger: n.log})
+	n.zones = zones.NewTracker(zones.Config{Zone: n.cfg.Zone, Expected: n.cfg.ExpectZone, Peers: n.peers, Placement: n.oracle, Logger: n.log})
 	certificates := certificatesOf(n)
 	n.registry.MustRegister(n.zones, certificates)
 	n.survey = survey.New(survey.Config{

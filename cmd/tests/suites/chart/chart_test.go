@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -72,8 +73,12 @@ func TestLifecycle(t *testing.T) {
 	lost := r.members[2]
 	lost.Signal(syscall.SIGKILL).Wait()
 	tc.Must(t, os.RemoveAll(r.source("claim", "data-"+lost.name)))
+	r.unlabelled = true
 	r.members[2] = r.start(r.set, lost.name, 2)
 	revision := r.check("4 lost a volume")
+	certs := r.source("secret", "tls")
+	bounds.Run(t, tc.Braid(t), "doctor", "--endpoints=https://"+r.members[0].hostPort("client"),
+		"--cacert="+certs+"/ca.crt", "--cert="+certs+"/tls.crt", "--key="+certs+"/tls.key").Exits(3, "zone-unknown", "the pods of "+lost.name+" have no zone label")
 
 	bounds.Eventually(t, "the backup", func(ctx context.Context) error {
 		return tc.CheckMetric(ctx, backup.url("metrics"), "braid_backup_revision", func(stored float64) bool { return int64(stored) >= revision })
@@ -132,7 +137,10 @@ func (r *release) apply(all manifests) {
 }
 
 func (r *release) upgrade(all manifests) {
-	r.start(all.only(r.t, "Job", "pre-upgrade"), "pre-upgrade", hookHost).Succeeds()
+	hook := r.start(all.only(r.t, "Job", "pre-upgrade"), "pre-upgrade", hookHost)
+	if hook.Succeeds(); strings.Contains(hook.Output(), "failed to examine") {
+		r.t.Errorf("the hook did not ask whether the pods are ok to stop:\n%s", hook.Output())
+	}
 	r.apply(all)
 	r.start(all.only(r.t, "Job", "post-upgrade"), "post-upgrade", hookHost).Succeeds()
 }

@@ -20,6 +20,8 @@ type kubelet struct {
 	net *netns.Net
 	// dir has a directory for each ConfigMap, Secret and claim, and the file "hosts" in place of DNS.
 	dir string
+	// unlabelled gives new pods no zone, as Kubernetes does before 1.35.
+	unlabelled bool
 }
 
 // pod is a running container.
@@ -89,8 +91,8 @@ func (k *kubelet) environment(c container, pod, zone string) (env, args []string
 	for _, v := range c.Env {
 		value := strings.NewReplacer(references...).Replace(v.Value)
 		if v.ValueFrom != nil {
-			value = fields[v.ValueFrom.FieldRef.FieldPath]
-			if value == "" {
+			var known bool
+			if value, known = fields[v.ValueFrom.FieldRef.FieldPath]; !known {
 				k.t.Fatalf("%s: the source of %s is not supported", pod, v.Name)
 			}
 		}
@@ -121,7 +123,11 @@ func (k *kubelet) start(owner object, name string, host int) *pod {
 		}
 		words = append(words, volumes[m.Name], m.MountPath, mode)
 	}
-	env, args := k.environment(c, name, fmt.Sprint("zone-", host))
+	zone := fmt.Sprint("zone-", host)
+	if k.unlabelled {
+		zone = ""
+	}
+	env, args := k.environment(c, name, zone)
 	cmd := bounds.Prepare(t, words[0], slices.Concat(words[1:], []string{"--", "/braid"}, args)...)
 	cmd.Cmd.Env = append(cmd.Cmd.Env, env...)
 	cmd.Start()

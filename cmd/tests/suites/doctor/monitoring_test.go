@@ -58,7 +58,7 @@ func TestMonitoringLostQuorum(t *testing.T) {
 	// The placement group keeps three of its five voters, so only regions lose their quorum.
 	tc.Must(t, errors.Join(c.Nodes[3].Kill(), c.Nodes[4].Kill()))
 	p.expect("firing", "BraidRegionsUnavailable")
-	p.expect("pending", "BraidNodeDown", "BraidNoSpareVoter", "BraidRegionsUnderreplicated")
+	p.expect("pending", "BraidNoSpareVoter", "BraidNodeDown", "BraidRegionsUnderreplicated")
 
 	tc.Must(t, c.Nodes[2].Kill())
 	p.expect("firing", "BraidMajorityDown", "BraidNoPDLeader", "BraidRegionsUnavailable")

@@ -75,7 +75,7 @@ func (r *run) startSource(traces *traces) (*proc.Node, users) {
 	tc.Must(r.t, err)
 	defer c.Close()
 	for _, name := range []string{"root", "standby-user", "standby-password-file", "ETCD_STANDBY_USER", "discovery-user", "discovery-password",
-		"join-user", "join-password-file",
+		"join-user", "join-password", "join-password-file",
 		"user", "password", "ETCDCTL_USER", "ETCDCTL_PASSWORD"} {
 		if u.passwords[name] = u.root; name != "root" {
 			u.passwords[name] = r.marker(name)
@@ -181,6 +181,7 @@ func (r *run) runDiscovery(source *proc.Node, u users, traces *traces) {
 func (r *run) runJoiners(source *proc.Node, u users) {
 	for _, login := range [][]string{
 		{"--join-user", u.pair("join-user")},
+		{"--join-user=join-password", "--join-password=" + u.passwords["join-password"]},
 		{"--join-user=join-password-file", "--join-password-file=" + r.file(u.passwords["join-password-file"])},
 	} {
 		n := proc.New(proc.Config{Name: source.Name, Dir: r.t.TempDir(), Client: tc.FreeAddr(r.t), Peer: tc.FreeAddr(r.t), Args: slices.Concat(

@@ -44,6 +44,30 @@ func (c *Cluster) layout() zones.Layout {
 	return l
 }
 
+var zoneUnknown = declare("braid_zone_unknown")
+
+// unknownZones keeps a cluster whose zones were never learned from passing as one that survives the loss of any.
+func (c *Cluster) unknownZones() []Finding {
+	var names []string
+	for _, m := range c.reporters {
+		if unknown, _ := zoneUnknown.of(m); unknown > 0 {
+			names = append(names, name(m))
+		}
+	}
+	if len(names) == 0 || len(c.members) == 1 {
+		return nil
+	}
+	return []Finding{{
+		Code: "zone-unknown", Severity: Warning, Area: Placement,
+		Summary:  "the zones of " + Count(len(names), "member") + " are unknown, so one zone may hold a group's quorum",
+		Evidence: []string{"the pods of " + strings.Join(names, ", ") + " have no zone label"},
+		Next: []Step{
+			{"Before Kubernetes 1.35, let the chart read the zone from the node.", "helm upgrade RELEASE CHART --reuse-values --set zones.source=node"},
+			{"If the nodes have no zones, say so.", "helm upgrade RELEASE CHART --reuse-values --set zones.source=none"},
+		},
+	}}
+}
+
 func (c *Cluster) zoneRisks() (findings []Finding) {
 	for _, r := range zones.Assess(c.layout()) {
 		f := Finding{Code: "zone-risk", Severity: Warning, Area: Placement, Zone: Printable(r.Zone), Next: []Step{c.zoneRemedy(r.Remedy)}}

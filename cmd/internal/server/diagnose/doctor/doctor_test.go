@@ -240,6 +240,8 @@ func findingCases() []findingCase {
 				s.Members[i].Report.Zone = zone
 			}
 		}},
+		{"a pod without its zone", "warning zone-unknown", func(s fixture) { s.node(2).Values = map[string]float64{"braid_zone_unknown": 1} }},
+		{"no zones on purpose", "healthy", func(s fixture) { s.node(2).Values = map[string]float64{"braid_zone_unknown": 0} }},
 		{"lagging standby", "warning standby-lagging", standby(&standbypb.StatusResponse{LagSeconds: 31}, standbypb.Phase_FOLLOWING, false)},
 		{"failed standby", "critical standby-failed", standby(&standbypb.StatusResponse{}, standbypb.Phase_FAILED, false)},
 		{"cut-over", "warning standby-cutover", standby(&standbypb.StatusResponse{}, standbypb.Phase_CUTOVER, true)},

@@ -151,6 +151,10 @@ var sections = []section{
 		meaning: "Losing the named zone would cost PD or some regions their quorum.",
 		action:  "The finding says whether the scheduler can fix that, or members must be started or added. See [zones](zones.md#check-the-placement).",
 	}, {
+		code:    "zone-unknown",
+		meaning: "The chart expects Kubernetes to label its pods with their zone, and some have no label. Replicas are placed without regard to those zones, and `zone-risk` cannot be found.",
+		action:  "Set [`zones.source`](helm.md#zones) to `node`, or to `none` if the nodes have no zones.",
+	}, {
 		code:    "scheduler-paused",
 		meaning: "The scheduler is paused. It starts no repair, split, merge or balancing.",
 		action:  "Run `braid scheduler resume` when the maintenance is over.",

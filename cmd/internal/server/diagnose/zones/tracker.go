@@ -33,6 +33,8 @@ var zoneCall = peercall.Method[peercall.None, []byte]{
 var descVulnerable = prometheus.NewDesc("braid_zone_vulnerable_groups",
 	"Raft groups that would lose their quorum with a zone, on PD's leader.", []string{"zone", "remedy"}, nil)
 
+var descUnknown = prometheus.NewDesc("braid_zone_unknown", "1 if this node was meant to get a zone and has none, as a pod that Kubernetes has not labelled.", nil, nil)
+
 // Placement is the node's view of the placement group. *oracle.Oracle is one.
 type Placement interface {
 	Directory() *order.Directory
@@ -42,7 +44,9 @@ type Placement interface {
 
 // Config connects a Tracker to its node.
 type Config struct {
-	Zone      string
+	Zone string
+	// Expected says that the node was meant to get a Zone.
+	Expected  bool
 	Peers     *peercall.Endpoint
 	Placement Placement
 	Logger    *zap.Logger
@@ -150,13 +154,21 @@ func Voters(dir *order.Directory) (pd, region int) {
 }
 
 // Describe implements prometheus.Collector.
-func (t *Tracker) Describe(ch chan<- *prometheus.Desc) { ch <- descVulnerable }
+func (t *Tracker) Describe(ch chan<- *prometheus.Desc) {
+	ch <- descVulnerable
+	ch <- descUnknown
+}
 
 // Collect implements prometheus.Collector.
 func (t *Tracker) Collect(ch chan<- prometheus.Metric) {
 	t.mu.Lock()
 	risks := t.risks
 	t.mu.Unlock()
+	unknown := 0.0
+	if t.cfg.Expected && t.cfg.Zone == "" {
+		unknown = 1
+	}
+	ch <- prometheus.MustNewConstMetric(descUnknown, prometheus.GaugeValue, unknown)
 	for _, r := range risks {
 		ch <- prometheus.MustNewConstMetric(descVulnerable, prometheus.GaugeValue, float64(len(r.Groups)), r.Zone, r.Remedy.String())
 	}

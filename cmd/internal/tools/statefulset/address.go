@@ -1,7 +1,7 @@
 // Package statefulset keeps a cluster's members in step with the pods of a Kubernetes StatefulSet. The Helm chart
 // runs it in place of a start script, because the image has no shell.
 //
-// Pod 0 founds the cluster, and the others add themselves in order (Starter). Members are removed before their pods
+// Pod 0 founds the cluster, and the others start with --join (Starter). Members are removed before their pods
 // are deleted (Shrink). A pod decides from its volume and the member list alone (plan.go), so any step can be
 // interrupted and repeated. Only NodeLabel uses the Kubernetes API.
 package statefulset

@@ -1,7 +1,6 @@
 package statefulset
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -45,8 +44,6 @@ type facts struct {
 	list *pb.MemberListResponse
 	// removedIDs are the members that the cluster has removed. They are fetched only for an unlisted member.
 	removedIDs []uint64
-	// adding is set once this process has found its URL unlisted and requested the addition.
-	adding bool
 	// allEmpty is set if every other pod says that it has no data and has seen no cluster.
 	allEmpty bool
 }
@@ -59,8 +56,8 @@ const (
 	found
 	setAside
 	remove
-	add
-	join
+	// enter starts the node with --join.
+	enter
 )
 
 type step struct {
@@ -154,14 +151,8 @@ func (f facts) nextWithData() step {
 }
 
 func (f facts) nextToJoin() step {
-	started := map[int]bool{}
 	for _, m := range f.list.Members {
-		switch ordinal := f.peer.ordinalOf(m.PeerURLs); {
-		case ordinal != f.peer.Ordinal:
-			started[ordinal] = m.Name != ""
-		case f.adding:
-			return step{action: join}
-		default:
+		if f.peer.ordinalOf(m.PeerURLs) == f.peer.Ordinal {
 			// Its votes were lost with the volume, so it must return under a new id (N0).
 			return step{action: remove, member: m.ID}
 		}
@@ -169,25 +160,5 @@ func (f facts) nextToJoin() step {
 	if f.cramped != "" {
 		return waitFor("the volume has no room for a new member beside the former one's data in %s; enlarge it, or %s", f.cramped, deleteClaim)
 	}
-	// A node cannot join while the member list changes, so pods take turns.
-	for ordinal := range f.peer.Ordinal {
-		if !started[ordinal] {
-			return waitFor("waiting for %s to join first", f.peer.Of(ordinal).Pod())
-		}
-	}
-	return step{action: add}
-}
-
-// initialCluster formats the members as --initial-cluster.
-func initialCluster(self Address, members []*pb.Member) (entries []string) {
-	for _, m := range members {
-		name := cmp.Or(m.Name, fmt.Sprintf("%x", m.ID))
-		if ordinal := self.ordinalOf(m.PeerURLs); ordinal >= 0 {
-			name = self.Of(ordinal).Pod()
-		}
-		for _, u := range m.PeerURLs {
-			entries = append(entries, name+"="+u)
-		}
-	}
-	return entries
+	return step{action: enter}
 }

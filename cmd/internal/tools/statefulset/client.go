@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/server/member/join"
 )
 
 const (
@@ -22,19 +23,11 @@ const (
 	retryInterval = time.Second
 )
 
-// Connect dials a client URL. Calls made with the returned context carry the user's token.
-type Connect func(ctx context.Context, url string) (context.Context, *grpc.ClientConn, error)
+// Connect dials a pod's client URL.
+type Connect join.Connect
 
-// call runs fn on a new connection, because a pod's address changes when it is recreated.
 func (connect Connect) call(ctx context.Context, to Address, timeout time.Duration, fn func(context.Context, *grpc.ClientConn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	ctx, conn, err := connect(ctx, to.String())
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	return fn(ctx, conn)
+	return join.Connect(connect).Call(ctx, to.String(), timeout, fn)
 }
 
 // list asks the pods at once, and returns the first member list and the pod that sent it.
@@ -93,14 +86,6 @@ func (connect Connect) status(ctx context.Context, via Address) (st *adminpb.Clu
 func (connect Connect) remove(ctx context.Context, via Address, id uint64) error {
 	return connect.call(ctx, via, changeTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := pb.NewClusterClient(conn).MemberRemove(ctx, &pb.MemberRemoveRequest{ID: id})
-		return err
-	})
-}
-
-// add requests a voter. The cluster promotes it once it has caught up.
-func (connect Connect) add(ctx context.Context, via, peer Address) error {
-	return connect.call(ctx, via, changeTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-		_, err := pb.NewClusterClient(conn).MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{peer.String()}})
 		return err
 	})
 }

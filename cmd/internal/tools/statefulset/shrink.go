@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/http"
 	"slices"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
@@ -22,9 +20,6 @@ import (
 // stateLeaving is the state of a store whose removal was accepted.
 const stateLeaving = "leaving"
 
-// readyPatience is how long the check for readiness is repeated. A new pod's DNS and network policy may lag behind its start.
-var readyPatience = 15 * time.Second
-
 // Shrink removes the members of all pods from ordinal replicas on, one at a time, and returns when their pods may be
 // deleted (N3). client is any pod's client URL, and replicasFile holds the number of pods so far. With a readyPort, it
 // first checks that a rolling restart may follow.
@@ -34,17 +29,15 @@ func Shrink(ctx context.Context, connect Connect, client Address, replicas int, 
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	// The controller restarts the highest pod first and waits for it, but does not look at the lower ones.
-	for ordinal, start := 0, time.Now(); readyPort != 0 && ordinal < min(before, replicas)-1; {
-		if err := checkReady(ctx, client.Of(ordinal), readyPort); err == nil {
-			ordinal++
-		} else if time.Since(start) >= readyPatience || task.Sleep(ctx, retryInterval) != nil {
-			return fmt.Errorf("%w; restarting another pod could lose the quorum; if this upgrade is the repair, set upgrade.allowUnready", err)
-		}
-	}
 	var staying []Address
 	for ordinal := range replicas {
 		staying = append(staying, client.Of(ordinal))
+	}
+	if readyPort != 0 {
+		check := restartCheck{connect: connect, pods: staying[:min(before, replicas)], readyPort: readyPort, resizing: before > replicas, log: log}
+		if err := check.await(ctx); err != nil {
+			return err
+		}
 	}
 	progress := progressLog{log: log}
 	for sawCluster := false; ; {
@@ -74,21 +67,6 @@ func Shrink(ctx context.Context, connect Connect, client Address, replicas int, 
 			return fmt.Errorf("interrupted; a removal that the cluster has accepted continues: %w", err)
 		}
 	}
-}
-
-func checkReady(ctx context.Context, pod Address, port uint16) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // as the chart's readiness probe
-	defer cancel()
-	pod.Scheme, pod.Port = "http", fmt.Sprint(port)
-	resp, err := get(ctx, pod, "/readyz")
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s is not ready", pod.Pod())
-	}
-	return nil
 }
 
 // surplusMembers returns the ordinals of the members to remove, by id.

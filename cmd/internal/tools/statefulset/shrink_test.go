@@ -37,7 +37,7 @@ func TestShrinkWithoutACluster(t *testing.T) {
 }
 
 func TestShrinkRefusesUnreadyPods(t *testing.T) {
-	defer func(was time.Duration) { readyPatience = was }(readyPatience)
+	defer func(was time.Duration) { restartPatience = was }(restartPatience)
 	var unready string
 	var dialFailures atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -74,10 +74,10 @@ func TestShrinkRefusesUnreadyPods(t *testing.T) {
 		if err := os.WriteFile(file, []byte(c.before), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		unready, readyPatience = c.unready, 0
+		unready, restartPatience = c.unready, 0
 		if unready == "once" {
 			dialFailures.Store(1)
-			readyPatience = time.Minute
+			restartPatience = time.Minute
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		down := func(context.Context, string) (context.Context, *grpc.ClientConn, error) {

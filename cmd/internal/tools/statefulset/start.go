@@ -33,10 +33,13 @@ type Starter struct {
 	// Metrics is the node's metrics port, without TLS. Run closes it.
 	Metrics net.Listener
 	Connect Connect
-	Log     *zap.Logger
+	// JoinFlags give a node that joins the certificates of Connect.
+	JoinFlags []string
+	Log       *zap.Logger
 }
 
-// Run waits until the node can start, changes the membership as needed, and returns the node's --initial-* flags.
+// Run waits until the node can start, removes a member whose volume was lost, and returns the flags that tell the node
+// how to find its cluster.
 func (s *Starter) Run(ctx context.Context) ([]string, error) {
 	handler := &waitingHandler{host: s.Client.Host()}
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}
@@ -104,9 +107,9 @@ func (s *Starter) prepare(ctx context.Context, handler *waitingHandler) ([]strin
 			return s.founderFlags()
 		case resume:
 			return s.founderFlags() // ignored unless the first start is unfinished (N4)
-		case join:
-			s.Log.Info("joining the cluster")
-			return []string{"--initial-cluster-state=existing", "--initial-cluster=" + strings.Join(initialCluster(s.Peer, list.Members), ",")}, nil
+		case enter:
+			// The pod's name may be that of a member that a scale-down or a lost volume has removed.
+			return append([]string{"--join=" + via.String(), "--join-after-removal"}, s.JoinFlags...), nil
 		case setAside:
 			dir, err := moveAside(s.DataDir, f.memberID)
 			if err != nil {
@@ -118,10 +121,6 @@ func (s *Starter) prepare(ctx context.Context, handler *waitingHandler) ([]strin
 			next.reason = fmt.Sprintf("the volume is empty; removing this pod's former member %x", next.member)
 			progress.report(next.reason, nil)
 			problem = s.Connect.remove(ctx, via, next.member)
-		case add:
-			f.adding, next.reason = true, "adding this pod as a member"
-			progress.report(next.reason, nil)
-			problem = s.Connect.add(ctx, via, s.Peer)
 		}
 		if next.action != wait && problem == nil {
 			continue

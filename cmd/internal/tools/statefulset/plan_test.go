@@ -4,7 +4,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -63,10 +62,9 @@ func TestNextStep(t *testing.T) {
 		{"recovered beside a silent pod", 2, facts{volume: restored, founders: 1}, wait, "empty volumes"},
 		{"recovered beside the old cluster", 2, facts{volume: restored, founders: 1, list: listOf(0, 1, 2)}, wait, "second cluster"},
 		{"no room beside former data", 2, facts{list: listOf(0, 1), cramped: "data.removed-66"}, wait, "data.removed-66; enlarge"},
-		{"new pod", 2, facts{list: listOf(0, 1)}, add, ""},
-		{"earlier pod is unlisted", 2, facts{list: listOf(0)}, wait, "my-braid-1 to join"},
-		{"earlier pod has not started", 2, facts{list: unstarted}, wait, "my-braid-1 to join"},
-		{"added", 1, facts{list: unstarted, adding: true}, join, ""},
+		{"new pod", 2, facts{list: listOf(0, 1)}, enter, ""},
+		{"earlier pod is unlisted", 2, facts{list: listOf(0)}, enter, ""},
+		{"earlier pod has not started", 2, facts{list: unstarted}, enter, ""},
 		{"added by an earlier container", 1, facts{list: unstarted}, remove, ""},
 		{"lost volume", 0, facts{list: listOf(0, 1, 2), allEmpty: true}, remove, ""},
 		{"restart", 2, facts{volume: member, list: listOf(0, 1, 2)}, resume, ""},
@@ -172,12 +170,6 @@ func TestAddresses(t *testing.T) {
 		}
 	}
 	list := listOf(0, 1)
-	list.Members[1].Name = ""
-	list.Members = append(list.Members, &pb.Member{ID: 255, PeerURLs: []string{"http://outside:2380"}})
-	want := []string{"my-braid-0=" + peerOf(0).String(), "my-braid-1=" + peerOf(1).String(), "ff=http://outside:2380"}
-	if got := initialCluster(peerOf(1), list.Members); !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
 	if list.Header.MemberId = 100; !sentBy(peerOf(0), list) || sentBy(peerOf(1), list) {
 		t.Error("the sender of a member list is not recognized")
 	}
