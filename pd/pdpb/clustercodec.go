@@ -169,7 +169,7 @@ func (d *Dec) ReportRequest() []raftid.GroupID {
 func AppendGroupReports(b []byte, list []GroupReport) []byte {
 	return appendMessage(b, &clusterpb.ReportResponse{Reports: convert(list, func(g GroupReport) *clusterpb.GroupReport {
 		return &clusterpb.GroupReport{
-			Group: uint64(g.Group), Epoch: g.Epoch, Leader: uint64(g.Leader), Frozen: uint64(g.Frozen),
+			Group: uint64(g.Group), Epoch: g.Epoch, Leader: uint64(g.Leader), Frozen: uint64(g.Frozen), Comparing: g.Comparing,
 			Peers: convert(g.Peers, func(p PeerReport) *clusterpb.PeerReport {
 				return &clusterpb.PeerReport{Store: uint64(p.Store), Copy: p.Copy, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes, Installing: p.Installing}
 			}),
@@ -183,7 +183,7 @@ func (d *Dec) GroupReports() []GroupReport {
 	d.message(&r)
 	return convert(r.Reports, func(g *clusterpb.GroupReport) GroupReport {
 		return GroupReport{
-			Group: raftid.GroupID(g.Group), Epoch: g.Epoch, Leader: raftid.StoreID(g.Leader), Frozen: AttemptID(g.Frozen),
+			Group: raftid.GroupID(g.Group), Epoch: g.Epoch, Leader: raftid.StoreID(g.Leader), Frozen: AttemptID(g.Frozen), Comparing: g.Comparing,
 			Peers: convert(g.Peers, func(p *clusterpb.PeerReport) PeerReport {
 				return PeerReport{Store: raftid.StoreID(p.Store), Copy: p.Copy, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes, Installing: p.Installing}
 			}),

@@ -192,6 +192,8 @@ type GroupReport struct {
 	Peers  []PeerReport
 	// Frozen is the merge attempt for which the region is frozen, or zero. Its copies have flushed the freeze.
 	Frozen AttemptID
+	// Comparing is set while a change of voters waits for a comparison of the replicas. Release 0.8 never sets it.
+	Comparing bool
 }
 
 // PeerReport is the progress of one replica.

@@ -137,6 +137,29 @@ func TestChangesOfMembersCopyLittleMoreThanTheyMust(t *testing.T) {
 	}
 }
 
+// Each store compares one region at a time, so the comparisons of many moves queue for longer than any timer.
+func TestMoveWaitsForItsComparison(t *testing.T) {
+	w := newLife(t, 3, 3, 0, 8, 1)
+	w.comparing = func(x *simRegion) bool { return w.now < x.copiedAt+5*time.Minute }
+	w.add()
+	w.advance(4 * time.Minute)
+	if status, _ := w.memory.Status(); !status.Operators[len(status.Operators)-1].Comparing {
+		t.Errorf("the last operators are %v", lastOperators(status))
+	}
+	w.converge(time.Hour)
+	w.expectCopies("growth", 0.75*w.dataBytes())
+}
+
+func TestRepeatedComparisonsDoNotProlongARefusedMove(t *testing.T) {
+	w := newLife(t, 3, 3, 0, 8, 1)
+	w.diverged, w.comparing = true, func(*simRegion) bool { return w.now%(20*time.Second) < 2*time.Second }
+	w.add()
+	w.advance(3 * time.Minute)
+	if status, _ := w.memory.Status(); !slices.ContainsFunc(status.Operators, func(o Operator) bool { return o.Result == resultRefused }) {
+		t.Errorf("the last operators are %v", lastOperators(status))
+	}
+}
+
 func TestPromotedLearnerKeepsItsShare(t *testing.T) {
 	for _, replicas := range []int{3, 5} {
 		w := newLife(t, replicas, replicas, 0, 40, 1)

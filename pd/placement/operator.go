@@ -46,15 +46,18 @@ type Operator struct {
 	Reason   string
 	Began    time.Duration
 	Result   string // empty while it runs
+	// Comparing is set if a move's copy is complete, and its replicas are being compared.
+	Comparing bool
 
 	region    *regionState
 	from, to  *storeState
 	beganTick int
-	// copiedTick is when the target of a move was first ready to vote, or zero.
-	copiedTick int
-	loadParts  int  // of a split; zero for one by size
-	byKeys     bool // instead of by size
-	responded  bool // the store has split at all its keys
+	// refusedTicks counts the ticks in which the target of a move was ready to vote, and no comparison explained why
+	// it did not. refusedAt is the last of them.
+	refusedTicks, refusedAt int
+	loadParts               int  // of a split; zero for one by size
+	byKeys                  bool // instead of by size
+	responded               bool // the store has split at all its keys
 	// fewestStores is the smallest number of usable stores for which a split by load was requested.
 	fewestStores int
 }
@@ -189,19 +192,26 @@ func moveResult(o *Operator, age int) string {
 		return "the target store is unavailable"
 	case age >= stallTicks && (!added || o.region.leader == nil):
 		return resultTimeout
-	case !votes && o.from.alive && o.copiedTick != 0 && o.beganTick+age-o.copiedTick >= stallTicks:
+	case !votes && o.from.alive && o.refusedTicks >= stallTicks:
 		return resultRefused // as while the replicas differ; repairs need the move's budget
 	}
 	return ""
 }
 
-// noteCopied records that a learner is ready to vote. The scheduler may be nil.
-func (s *scheduler) noteCopied(group raftid.GroupID, store raftid.StoreID) {
+// noteCopied records that a learner is ready to vote. The scheduler may be nil. A comparison can wait for minutes
+// behind those of other moves, so it stops the move's clock. It does not reset it, because replicas that differ are
+// compared again and again.
+func (s *scheduler) noteCopied(group raftid.GroupID, store raftid.StoreID, comparing bool) {
 	if s == nil {
 		return
 	}
-	if o := s.region(group).operator; o != nil && o.Kind == MoveReplica && o.To == store && o.copiedTick == 0 {
-		o.copiedTick = s.tick
+	o := s.region(group).operator
+	if o == nil || o.Kind != MoveReplica || o.To != store {
+		return
+	}
+	o.Comparing = comparing
+	if !comparing && o.refusedAt != s.tick {
+		o.refusedTicks, o.refusedAt = o.refusedTicks+1, s.tick
 	}
 }
 

@@ -54,9 +54,10 @@ type Wait struct {
 
 // Reasons of a Wait that other packages tell apart.
 const (
-	WaitCopying = "copying data"
-	WaitQueued  = "queued behind other copies to the target store"
-	// WaitNoSpace takes the place of those two, if the plan has a scheduler's statistics.
+	WaitCopying   = "copying data"
+	WaitComparing = "comparing the replicas"
+	WaitQueued    = "queued behind other copies to the target store"
+	// WaitNoSpace takes the place of copying and queued, if the plan has a scheduler's statistics.
 	WaitNoSpace = "the target store has no disk space for a copy"
 	WaitNoStore = "no running store can take a replica"
 	// WaitReplacement lasts until the repair of the member that was replaced would have begun.
@@ -281,7 +282,10 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 			if store == o.move.To && slices.Contains(drop, o.move.From) {
 				victim = o.move.From
 			}
-			p.scheduler.noteCopied(g.ID, store)
+			p.scheduler.noteCopied(g.ID, store, report.Comparing)
+			if report.Comparing {
+				p.wait(g, report.Leader, WaitComparing)
+			}
 			p.change(g, pdpb.EnterJoint, store, victim)
 			return true
 		}

@@ -35,6 +35,8 @@ type world struct {
 	learnerProgress func(raftid.GroupID) pdpb.PeerReport
 	// diverged makes the leaders of regions refuse to give up a running voter.
 	diverged bool
+	// comparing, if set, reports whether a region's leader is comparing its replicas, and keeps its voters meanwhile.
+	comparing func(*simRegion) bool
 }
 
 type simRegion struct {
@@ -112,7 +114,7 @@ func (w *world) carryOut(r Round) {
 		w.dir.Regions = slices.Clone(w.dir.Regions) // the scheduler keeps the directory of its last tick
 	}
 	for _, s := range r.Steps {
-		if c := s.Change; w.diverged && s.Group != raftid.PDGroup && c.Kind == pdpb.EnterJoint && c.Remove != 0 && !w.down[c.Remove] {
+		if c := s.Change; (w.diverged || w.compares(s.Group)) && s.Group != raftid.PDGroup && c.Kind == pdpb.EnterJoint && c.Remove != 0 && !w.down[c.Remove] {
 			continue
 		}
 		if w.executeOn(w.descriptor(s.Group), s); s.Change.Kind == pdpb.AddLearner && s.Group != raftid.PDGroup {
@@ -147,12 +149,19 @@ func (w *world) carryOut(r Round) {
 	}
 }
 
+func (w *world) compares(id raftid.GroupID) bool {
+	return w.comparing != nil && w.regions[id] != nil && w.comparing(w.regions[id])
+}
+
 func (w *world) poll(id raftid.GroupID) {
 	x, d := w.regions[id], w.descriptor(id)
 	if x != nil && w.now < x.copiedAt {
 		return
 	}
 	reports := w.report(d)
+	for i := range reports {
+		reports[i].Comparing = w.compares(id)
+	}
 	for i, p := range d.Peers {
 		if x != nil && w.learnerProgress != nil && p.Role == pdpb.Learner {
 			reports[0].Peers[i] = w.learnerProgress(id)

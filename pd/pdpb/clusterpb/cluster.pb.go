@@ -699,6 +699,7 @@ type GroupReport struct {
 	Leader        uint64                 `protobuf:"fixed64,3,opt,name=leader,proto3" json:"leader,omitempty"`
 	Peers         []*PeerReport          `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"`
 	Frozen        uint64                 `protobuf:"varint,5,opt,name=frozen,proto3" json:"frozen,omitempty"`
+	Comparing     bool                   `protobuf:"varint,6,opt,name=comparing,proto3" json:"comparing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -766,6 +767,13 @@ func (x *GroupReport) GetFrozen() uint64 {
 		return x.Frozen
 	}
 	return 0
+}
+
+func (x *GroupReport) GetComparing() bool {
+	if x != nil {
+		return x.Comparing
+	}
+	return false
 }
 
 // ReportRequest asks a store about those of the groups that it leads.
@@ -1247,13 +1255,14 @@ const file_pd_pdpb_clusterpb_cluster_proto_rawDesc = "" +
 	"\x0esnapshot_bytes\x18\x04 \x01(\x04R\rsnapshotBytes\x12\x1e\n" +
 	"\n" +
 	"installing\x18\x05 \x01(\bR\n" +
-	"installing\"\x9d\x01\n" +
+	"installing\"\xbb\x01\n" +
 	"\vGroupReport\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06leader\x18\x03 \x01(\x06R\x06leader\x122\n" +
 	"\x05peers\x18\x04 \x03(\v2\x1c.braid.cluster.v1.PeerReportR\x05peers\x12\x16\n" +
-	"\x06frozen\x18\x05 \x01(\x04R\x06frozen\"'\n" +
+	"\x06frozen\x18\x05 \x01(\x04R\x06frozen\x12\x1c\n" +
+	"\tcomparing\x18\x06 \x01(\bR\tcomparing\"'\n" +
 	"\rReportRequest\x12\x16\n" +
 	"\x06groups\x18\x01 \x03(\x04R\x06groups\"I\n" +
 	"\x0eReportResponse\x127\n" +

@@ -147,6 +147,9 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 		if o.Result == "" {
 			x.Waiting, merging[o.Group] = waits[o.Group].Reason, o.Kind == placement.MergeRegions
 		}
+		if o.Result == "" && o.Comparing { // the round's own reason alternates with each attempt
+			x.Waiting = placement.WaitComparing
+		}
 		resp.Operators = append(resp.Operators, x)
 	}
 	for _, o := range status.Operators {

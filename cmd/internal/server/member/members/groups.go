@@ -64,6 +64,7 @@ func (s *Service) serveReports(_ raftid.StoreID, ids []raftid.GroupID, reply fun
 	pending := len(led)
 	for _, g := range led {
 		g.ReportPeers(func(r pdpb.GroupReport, leading bool) {
+			r.Comparing = s.cfg.Comparing != nil && s.cfg.Comparing(r.Group)
 			mu.Lock()
 			defer mu.Unlock()
 			if leading {

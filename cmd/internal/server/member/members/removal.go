@@ -16,7 +16,7 @@ import (
 const (
 	// removalPoll is how often a waiting removal asks for the progress of its copies.
 	removalPoll = 500 * time.Millisecond
-	// silentWorkMax is how long a replica may be installed or compared, which reports no progress, and count as advancing.
+	// silentWorkMax is how long a replica may be installed, which reports no progress, and count as advancing.
 	silentWorkMax = 2 * time.Minute
 )
 
@@ -62,7 +62,7 @@ type learnerID struct {
 	store raftid.StoreID
 }
 
-// advanced reports whether a group has left the member or a copy has advanced since the last call.
+// advanced reports whether a group has left the member or a copy has advanced since the last call, or is being compared.
 func (p *removalProgress) advanced(groups []pdpb.Descriptor, reports []pdpb.GroupReport, now time.Duration) bool {
 	if p.learners == nil {
 		p.learners, p.groups, p.last = map[learnerID]pdpb.PeerReport{}, len(groups), now
@@ -74,6 +74,7 @@ func (p *removalProgress) advanced(groups []pdpb.Descriptor, reports []pdpb.Grou
 	advanced, working := len(groups) < p.groups, false
 	p.groups = len(groups)
 	for _, g := range groups {
+		advanced = advanced || byGroup[g.ID].Comparing
 		for _, peer := range byGroup[g.ID].Peers {
 			if !g.HasRole(peer.Store, pdpb.Learner) {
 				continue
@@ -84,7 +85,7 @@ func (p *removalProgress) advanced(groups []pdpb.Descriptor, reports []pdpb.Grou
 				best.Lag = peer.Lag
 			}
 			advanced = advanced || peer.SnapshotBytes > best.SnapshotBytes || !peer.Copy && peer.Lag < best.Lag
-			working = working || peer.Installing || peer.Copy && best.SnapshotBytes > 0
+			working = working || peer.Installing
 			p.learners[id] = pdpb.PeerReport{SnapshotBytes: max(best.SnapshotBytes, peer.SnapshotBytes), Lag: min(best.Lag, peer.Lag)}
 		}
 	}
