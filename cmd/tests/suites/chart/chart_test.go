@@ -32,7 +32,8 @@ var bounds = tc.Bounds{Timeout: 3 * time.Minute, Interval: 100 * time.Millisecon
 
 const (
 	namespace = "tenant"
-	values    = "image.repository=braid,backup.enabled=true,backup.claimName=backups," +
+	password  = "a secret: with a colon"
+	values    = "image.repository=braid,auth.passwordSecret=root,backup.enabled=true,backup.claimName=backups," +
 		"tls.client.enabled=true,tls.client.secretName=tls,tls.peer.enabled=true,tls.peer.secretName=tls"
 )
 
@@ -61,6 +62,7 @@ func TestLifecycle(t *testing.T) {
 	r := newRelease(t, three.only(t, "StatefulSet", ""))
 	r.apply(three)
 	r.check("1 installed")
+	r.enableAuth()
 	// It would exit without a member, until Kubernetes restarts it.
 	backup := r.start(three.only(t, "Deployment", ""), "backup", backupHost)
 	backup.awaitReady()
@@ -77,7 +79,7 @@ func TestLifecycle(t *testing.T) {
 	r.members[2] = r.start(r.set, lost.name, 2)
 	revision := r.check("4 lost a volume")
 	certs := r.source("secret", "tls")
-	bounds.Run(t, tc.Braid(t), "doctor", "--endpoints=https://"+r.members[0].hostPort("client"),
+	bounds.Run(t, tc.Braid(t), "doctor", "--user=root:"+password, "--endpoints=https://"+r.members[0].hostPort("client"),
 		"--cacert="+certs+"/ca.crt", "--cert="+certs+"/tls.crt", "--key="+certs+"/tls.key").Exits(3, "zone-unknown", "the pods of "+lost.name+" have no zone label")
 
 	bounds.Eventually(t, "the backup", func(ctx context.Context) error {
@@ -85,6 +87,7 @@ func TestLifecycle(t *testing.T) {
 	})
 	restored := tc.New(t, bounds, tc.Braid(t), 1)
 	bounds.Run(t, restored.Bin, "restore", filepath.Join(r.source("claim", "backups"), "repository"), "--data-dir", restored.Nodes[0].DataDir()).Succeeds()
+	restored.LogIn("root", password)
 	r.checkKeys("the restored node", restored.StartAll().KV())
 }
 
@@ -105,6 +108,7 @@ func newRelease(t *testing.T, set object) *release {
 
 	cert, key := selfSigned(t, "*."+domain, addrs)
 	k.store("secret", "tls", map[string]string{"ca.crt": string(cert), "tls.crt": string(cert), "tls.key": string(key)})
+	k.store("secret", "root", map[string]string{"password": password})
 	pair := tc.Value(tls.X509KeyPair(cert, key))(t)
 	r.tls = &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: x509.NewCertPool()}
 	r.tls.RootCAs.AddCert(pair.Leaf)
@@ -121,6 +125,17 @@ func selfSigned(t *testing.T, name string, addrs []net.IP) (cert, key []byte) {
 }
 
 func (r *release) podName(ordinal int) string { return fmt.Sprint(r.set.Metadata.Name, "-", ordinal) }
+
+func (r *release) dial(p *pod) *clientv3.Client {
+	return tc.Dial(r.t, clientv3.Config{Endpoints: []string{"https://" + p.hostPort("client")}, TLS: r.tls, Username: "root", Password: password})
+}
+
+func (r *release) enableAuth() {
+	ctx, client := bounds.Context(r.t), r.dial(r.members[0])
+	tc.Must(r.t, tc.ErrOf(client.UserAdd(ctx, "root", password)))
+	tc.Must(r.t, tc.ErrOf(client.UserGrantRole(ctx, "root", "root")))
+	tc.Must(r.t, tc.ErrOf(client.AuthEnable(ctx)))
+}
 
 // apply updates the ConfigMap, and starts or stops members as the StatefulSet's controller does.
 func (r *release) apply(all manifests) {
@@ -154,7 +169,7 @@ func (r *release) check(key string) (revision int64) {
 	var want []string
 	for _, p := range r.members {
 		p.awaitReady()
-		clients = append(clients, tc.Dial(t, clientv3.Config{Endpoints: []string{"https://" + p.hostPort("client")}, TLS: r.tls}))
+		clients = append(clients, r.dial(p))
 		want = append(want, p.name)
 	}
 	bounds.Eventually(t, key+": the members", func(ctx context.Context) error {

@@ -36,7 +36,10 @@ type container struct {
 	Args []string
 	Env  []struct {
 		Name, Value string
-		ValueFrom   *struct{ FieldRef struct{ FieldPath string } }
+		ValueFrom   *struct {
+			FieldRef     struct{ FieldPath string }
+			SecretKeyRef *struct{ Name, Key string }
+		}
 	}
 	Ports []struct {
 		Name          string

@@ -90,7 +90,10 @@ func (k *kubelet) environment(c container, pod, zone string) (env, args []string
 	var references []string
 	for _, v := range c.Env {
 		value := strings.NewReplacer(references...).Replace(v.Value)
-		if v.ValueFrom != nil {
+		if v.ValueFrom != nil && v.ValueFrom.SecretKeyRef != nil {
+			ref := v.ValueFrom.SecretKeyRef
+			value = string(tc.Value(os.ReadFile(filepath.Join(k.source("secret", ref.Name), ref.Key)))(k.t))
+		} else if v.ValueFrom != nil {
 			var known bool
 			if value, known = fields[v.ValueFrom.FieldRef.FieldPath]; !known {
 				k.t.Fatalf("%s: the source of %s is not supported", pod, v.Name)
