@@ -5,7 +5,6 @@ package resources
 import (
 	"errors"
 	"os"
-	"runtime"
 )
 
 // MinBudgetBytes is the smallest memory budget that a node can keep to.
@@ -51,11 +50,4 @@ func chooseBudget(flag int64, cgroup float64, machine int64) Budget {
 	}
 	b.Bytes = max(b.Bytes, MinBudgetBytes)
 	return b
-}
-
-// CPUs returns how many cores the process can keep busy, usable even with an error. GOMAXPROCS alone
-// is not enough: Go rounds a cgroup's quota up, to at least two.
-func CPUs() (float64, error) {
-	quota, err := cgroupCPUs(os.DirFS("/"))
-	return min(quota, float64(runtime.GOMAXPROCS(0)), float64(runtime.NumCPU())), err
 }

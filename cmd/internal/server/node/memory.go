@@ -27,7 +27,7 @@ func (n *Node) planResources() {
 	p := n.memory
 	log := n.log.With(zap.Int64("budget-bytes", p.Bytes), zap.String("source", string(p.Source)),
 		zap.Int64("available-bytes", p.Available), zap.Int64("block-cache-bytes", p.BlockCache))
-	log.Info("memory budget", zap.Float64("cpus", n.cpus))
+	log.Info("memory budget", zap.Float64("cpus", n.cpus()))
 	if p.Bytes > p.Available {
 		log.Warn("the memory budget exceeds the available memory; the process may be killed under load")
 	}

@@ -68,7 +68,7 @@ type Node struct {
 	restored *datadir.Restored // nil if the data directory was not
 	registry *survey.Registry
 	memory   resources.Plan
-	cpus     float64
+	cpus     func() float64
 
 	engine    *engine.Engine
 	wal       *wal.Log

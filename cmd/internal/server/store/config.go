@@ -40,7 +40,7 @@ type Config struct {
 	Colocate   bool
 	QuotaBytes int64
 	Memory     resources.Plan
-	CPUs       float64
+	CPUs       func() float64
 
 	Tick           time.Duration // of Raft
 	ElectionTicks  int

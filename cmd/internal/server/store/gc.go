@@ -82,7 +82,7 @@ func (c *Collector) Pacer(ctx context.Context) func() error {
 	return func() error {
 		took := time.Since(began)
 		c.cfg.Metrics.CompactionChunkMillis.Observe(1000 * took.Seconds())
-		err := task.Sleep(ctx, host.GCPace{CPUs: c.cfg.CPUs}.Pause(took, time.Duration(c.behind.Load())+time.Since(start), c.Urgent()))
+		err := task.Sleep(ctx, host.GCPace{CPUs: c.cfg.CPUs()}.Pause(took, time.Duration(c.behind.Load())+time.Since(start), c.Urgent()))
 		if err == nil && c.disk.outOfSpace() {
 			err = engine.ErrNoRoom
 		}

@@ -46,7 +46,7 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 	stats.DiskUsed, stats.DiskCapacity = s.cfg.Space.Status().ForScheduler()
 	stats.RefusesCopies = s.cfg.Space.Data.RefusesCopies(time.Now())
 	stats.LogicalBytes, stats.QuotaBytes = uint64(max(s.disk.DBSize(), 0)), uint64(max(s.cfg.QuotaBytes, 0))
-	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / s.cfg.CPUs
+	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / s.cfg.CPUs()
 	elapsed, served := max(now-s.sampled, s.cfg.StatsInterval/2), s.cfg.Served()
 	reportUtilization(stats, s.cfg, elapsed)
 	stats.DeferredWrites = placement.Rates(s.cfg.Deferred(), elapsed)

@@ -27,7 +27,7 @@ func migrate(ctx context.Context, cfg *Config) {
 		stepBegan := time.Now()
 		rewritten, err := e.Migrate()
 		total += rewritten
-		pause := max(host.GCPace{CPUs: cfg.CPUs}.Pause(time.Since(stepBegan), 0, false), time.Duration(rewritten)*time.Second/migrationRateMax)
+		pause := max(host.GCPace{CPUs: cfg.CPUs()}.Pause(time.Since(stepBegan), 0, false), time.Duration(rewritten)*time.Second/migrationRateMax)
 		switch {
 		case errors.Is(err, engine.ErrBusy), errors.Is(err, engine.ErrNoRoom):
 			pause = cfg.CollectEvery

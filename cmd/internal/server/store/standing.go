@@ -108,7 +108,7 @@ func (s *Standing) gather() standing.Facts {
 	elapsed := max(now-s.sampled, 1).Seconds()
 	// A counter begins again if its peer is removed and added.
 	rate := func(total, before uint64) float64 { return float64(total-min(total, before)) / elapsed }
-	f := standing.Facts{CPU: (cpu - s.cpu).Seconds() / elapsed / s.cfg.CPUs, CatchingUp: !s.cfg.CaughtUp(), StepDowns: s.cfg.Raft.Stats().StepDowns}
+	f := standing.Facts{CPU: (cpu - s.cpu).Seconds() / elapsed / s.cfg.CPUs(), CatchingUp: !s.cfg.CaughtUp(), StepDowns: s.cfg.Raft.Stats().StepDowns}
 	for id, p := range paths {
 		was := s.paths[id]
 		f.Peers = append(f.Peers, standing.Peer{

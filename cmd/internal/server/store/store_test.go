@@ -61,7 +61,7 @@ func newFixture(t *testing.T, mode pdpb.Mode, clusterID uint64, dir string) *fix
 	f.Store = New(Config{
 		CaughtUp: func() bool { return true },
 		Pacer:    &raftstore.SnapshotPacer{},
-		DataDir:  dir, ClusterID: clusterID, Starts: 1, Memory: resources.Budget{Bytes: 1 << 30}.Plan(0, 1<<20), CPUs: 1,
+		DataDir:  dir, ClusterID: clusterID, Starts: 1, Memory: resources.Budget{Bytes: 1 << 30}.Plan(0, 1<<20), CPUs: func() float64 { return 1 },
 		Tick: 10 * time.Millisecond, ElectionTicks: oc.ElectionTicks, DownAfter: oc.DownAfter, RequestTimeout: oc.RequestTimeout, Tuning: tuning,
 		Host: oc.Host, Oracle: o, Raft: oc.Raft, WAL: oc.WAL, Engine: eng, Space: space, Stalls: diskwatch.New(time.Minute, oc.Logger),
 		Network: oc.Network, Peers: &peercall.Endpoint{Self: 1, Network: oc.Network, Table: oc.Table, Tasks: tasks}, Pins: oc.Pins, Repair: noRepair{},

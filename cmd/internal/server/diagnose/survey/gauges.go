@@ -45,7 +45,7 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 	compaction, err := c.Flags.AutoCompaction()
 	r := &doctorpb.NodeReport{
 		Version: version.Get().Version, Zone: c.Flags.Zone, Serving: c.Serving(), Revision: int64(c.Revision()),
-		Leases: uint64(leases.Leases), LeasesOverdue: uint64(leases.Overdue), Cpus: c.CPUs, Standby: c.Standby(),
+		Leases: uint64(leases.Leases), LeasesOverdue: uint64(leases.Overdue), Cpus: c.CPUs(), Standby: c.Standby(),
 		AdvertisedPeerUrls: types.URLs(c.Flags.InitialAdvertisePeerURLs).StringSlice(),
 		IgnoredLimits:      c.Limits.Ignored(), FullPrefixes: c.Limits.Full(), Tenants: c.Limits.MostTroubled(),
 		Memory: &doctorpb.Memory{

@@ -99,7 +99,7 @@ type Config struct {
 	Differences  func() []integrity.Difference
 
 	// What the process may use, and the CPU time that it has used.
-	CPUs         float64
+	CPUs         func() float64
 	MemoryBudget int64
 	CPUUsed      func() time.Duration
 
