@@ -40,7 +40,7 @@ initial-cluster-token: my-cluster
 # Read by the scheduler, on whichever node leads PD. Give all members the same values.
 # The size on disk, history included, at which a region splits. 0 turns off splits by size.
 #region-split-bytes: 256MiB
-# "together" keeps region leaders on PD's leader while every node holds all data and load is low,
+# "together" keeps region leaders on PD's leader while every node holds all data,
 # which saves messages and CPU. "apart" always spreads them.
 #region-leaders: together
 # How long a node may be unreachable before its replicas are rebuilt elsewhere. 0 means never.

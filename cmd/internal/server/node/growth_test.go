@@ -55,7 +55,7 @@ func TestLargeRegionsSplit(t *testing.T) {
 
 // TestHotRegionSplits: the writes of one region are more than a busy node can give away, so it gives a part.
 func TestHotRegionSplits(t *testing.T) {
-	c := newCluster(t, 3)
+	c := newCluster(t, 3, leadersApart)
 	c.hastenScheduler()
 	c.start(c.nodes...)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -1,13 +1,9 @@
 package node
 
 import (
-	"context"
 	"slices"
-	"sync"
 	"testing"
 	"time"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/server/admin/adminpb"
@@ -101,31 +97,12 @@ func TestLeadersTogether(t *testing.T) {
 	}
 }
 
-// TestBusyNodeSharesOut: a node that is busy does not keep all regions.
-func TestBusyNodeSharesOut(t *testing.T) {
-	skipIfShort(t)
-	c := newCluster(t, 3, splitAt("c", "f", "i", "l", "o"))
-	c.hastenScheduler()
-	c.start(c.nodes...)
-	ctx, cancel := context.WithCancel(t.Context())
-	var writer sync.WaitGroup
-	defer writer.Wait()
-	defer cancel()
-	writer.Go(func() {
-		for i := 0; ctx.Err() == nil; i++ {
-			// Whether it succeeds does not matter while leaders move.
-			_, _ = c.nodes[i%len(c.nodes)].kv.Put(ctx, &pb.PutRequest{Key: []byte{"adgjmp"[i%6]}})
-		}
-	})
-	c.awaitLed("while it is busy", func(led []int) bool { return slices.Min(led) >= 1 && slices.Max(led) <= 3 })
-}
-
 // TestLeadersApart: with that flag they begin on all nodes, but for what a slow machine elects otherwise, and
 // do not follow the placement group.
 func TestLeadersApart(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	c := newCluster(t, 3, splitAt("c", "f", "i", "l", "o"), func(c *config.Config) { c.RegionLeaders = config.LeadersApart })
+	c := newCluster(t, 3, splitAt("c", "f", "i", "l", "o"), leadersApart)
 	c.start(c.nodes...)
 	led := 0
 	c.awaitLed("apart", func(l []int) bool { led = slices.Max(l); return l[0]+l[1]+l[2] == 6 })
@@ -135,6 +112,8 @@ func TestLeadersApart(t *testing.T) {
 }
 
 // threeReplicas makes the nodes of a larger cluster lack some regions.
+func leadersApart(c *config.Config) { c.RegionLeaders = config.LeadersApart }
+
 func threeReplicas(c *config.Config) { c.RegionReplicas = 3 }
 
 // transferLeader moves the leadership of a key's region to another node, and returns that node.

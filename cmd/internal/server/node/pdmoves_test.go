@@ -7,6 +7,8 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/pd/membership"
+	"braid/pd/order"
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
@@ -54,4 +56,29 @@ func TestReplaceAllPDVoters(t *testing.T) {
 			t.Errorf("%s missed revision %d, or runs a replica of pd", n.cfg.Name, rev)
 		}
 	}
+}
+
+// The first target has stopped after its request was accepted, so its move stays in the member table.
+func TestMoveLeaderOverridesAStuckRequest(t *testing.T) {
+	skipIfShort(t)
+	c := newCluster(t, 7, threeReplicas, func(c *config.Config) { c.HeartbeatMs, c.ElectionMs = 100, 1000 })
+	c.start(c.nodes...)
+	leader := c.nodes[c.pdLeader()].n
+	c.eventually("the cluster version is raised", func() bool { return leader.table().Level == pdpb.LevelMax })
+	voters := leader.oracle.PDGroup().Voters()
+	outside := slices.DeleteFunc(slices.Clone(c.nodes), func(n *testNode) bool { return slices.Contains(voters, n.n.self) })
+	stuck, healthy := outside[0].n.self, outside[1].n.self
+	c.stop(outside[0])
+	move := pdpb.Move{Group: raftid.PDGroup, From: voters[0], To: stuck}
+	res, err := leader.oracle.Propose(within(t), order.Event{Kind: order.EventCluster, Command: &pdpb.Command{Kind: pdpb.StartMove, Move: move}})
+	if err != nil || res.Refusal != 0 {
+		t.Fatal(err, res.Refusal)
+	}
+	if err := leader.membership.Sync(within(t)); err != nil {
+		t.Fatal(err)
+	}
+	if err := leader.admin.MoveLeader(within(t), uint64(healthy)); err != nil {
+		t.Fatal(err)
+	}
+	c.eventually("the healthy member leads", func() bool { id, _ := leader.oracle.Leader(); return id == healthy })
 }

@@ -43,7 +43,7 @@ func repeat(t *testing.T, request func(ctx context.Context, i int) error) (stop 
 func TestRenewalsSplitAtLeasePlacesAndMergeAgain(t *testing.T) {
 	skipIfShort(t)
 	const leases = 60
-	c := newCluster(t, 3, splitAt("\xff"))
+	c := newCluster(t, 3, splitAt("\xff"), leadersApart)
 	c.hastenScheduler()
 	c.tune.scheduler.Interval, c.tune.scheduler.Rest, c.tune.scheduler.LoadFloor = 50*time.Millisecond, 200*time.Millisecond, 50
 	c.start(c.nodes...)

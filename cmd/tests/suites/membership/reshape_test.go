@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"braid/cmd/tests/proc"
@@ -87,11 +88,21 @@ func TestReplaceAndRemove(t *testing.T) {
 	staying, leaving := slices.Clone(c.Nodes[3:]), c.Nodes[:3]
 	args := []string{"store", "remove", leaving[0].Name, leaving[1].Name, leaving[2].Name}
 	c.Braid(append(args, staying[0].Name, staying[1].Name, staying[2].Name)...).Fails("no voting member would be left")
+	failures := len(l.Failures())
 	l.planned("remove three", func() {
 		c.Braid(slices.Concat(args, c.ConnectFlags(leaving[0]))...).Succeeds(leaving[2].Name + " is removed")
-		c.Wipe(leaving...)
+		for _, n := range leaving { // the clients still list them
+			if code := tc.Value(n.ExitCode(bounds.Context(t)))(t); code != 0 {
+				t.Errorf("%s exited with status %d", n.Name, code)
+			}
+		}
 		c.setVoters(staying)
 	})
+	for _, f := range l.Failures()[failures:] {
+		if f.Writer != nil && strings.Contains(f.String(), "error reading from server") {
+			t.Errorf("a removed member cut off a write: %v", f)
+		}
+	}
 	if again := tc.Parse[struct{ Removed []tc.Store }](t, c.Admin(append(args, "-o=json")...)); len(again.Removed) != 3 {
 		t.Errorf("the repeated command reports %+v", again)
 	}
