@@ -160,9 +160,11 @@ type Config struct {
 	ElectionTimeout        time.Duration
 
 	// SnapshotDir returns where snapshots are made, in folders that are removed afterwards; the system's
-	// temporary directory by default. SnapshotSpace says how many bytes are free there; nil: enough.
+	// temporary directory by default. SnapshotSpace says how many bytes they may take there; nil: enough.
 	SnapshotDir   func() string
 	SnapshotSpace func() (uint64, error)
+	// LiveBytes measures the whole cluster without its history, so that a snapshot that cannot fit writes nothing. Optional.
+	LiveBytes func(context.Context) (int64, error)
 	// DataLost ends when the member's files have been deleted. It then serves only what saves its data. Optional.
 	DataLost context.Context
 

@@ -82,7 +82,7 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenanc
 // snapshotError gives what can only happen to a snapshot its code.
 func snapshotError(err error) error {
 	if errors.Is(err, dbfile.ErrNoSpace) || errors.Is(err, syscall.ENOSPC) {
-		return status.Errorf(codes.ResourceExhausted, "braid: no space for the snapshot in the data directory of this member: %v", err)
+		return status.Errorf(codes.ResourceExhausted, `braid: no space for the snapshot in the data directory of this member: %v; use "braid backup", which needs none`, err)
 	}
 	return err
 }
@@ -102,6 +102,9 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	var meta dbfile.Meta
 	if !local {
 		local, err = m.orLocal(ctx, func(ctx context.Context) (err error) {
+			if err := m.checkSpace(ctx, file, log); err != nil {
+				return err
+			}
 			meta, err = m.exportCurrent(ctx, file)
 			return err
 		})
@@ -146,6 +149,20 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	m.s.metrics.snapshots.Observe(time.Since(began).Seconds())
 	log.Info("successfully sent database snapshot to client", zap.Duration("took", time.Since(began)))
 	return nil
+}
+
+// checkSpace refuses a snapshot that cannot fit, before it has filled the disk. If the size is unknown, the file's own
+// checks still keep the disk's reserve free.
+func (m *maintenanceServer) checkSpace(ctx context.Context, file *dbfile.Writer, log *zap.Logger) error {
+	if m.s.cfg.LiveBytes == nil {
+		return nil
+	}
+	bytes, err := m.s.cfg.LiveBytes(ctx)
+	if err != nil {
+		log.Warn("failed to estimate the size of a database snapshot", zap.Error(err))
+		return nil
+	}
+	return file.CheckSpace(bytes)
 }
 
 // orLocal runs a step that needs the placement group. local means that the group has no quorum, and the member's

@@ -225,6 +225,31 @@ func TestSnapshotWithoutSpace(t *testing.T) {
 	nothingLeft(t, dir)
 }
 
+func TestSnapshotThatCannotFitReadsNothing(t *testing.T) {
+	for _, c := range []struct {
+		bytes   int64
+		failure error
+		refusal string
+	}{
+		{bytes: 3 << 30, refusal: `needs at least 6144 MiB and may use 768 MiB, because the rest of the free space is reserved; use "braid backup"`},
+		{bytes: 300 << 20},
+		{bytes: 3 << 30, failure: errors.New("unknown")},
+	} {
+		f, dir := startSnapshots(t, func() (uint64, error) { return 1 << 30, nil }, func(cfg *gateway.Config) {
+			cfg.LiveBytes = func(context.Context) (int64, error) { return c.bytes, c.failure }
+		})
+		before, _ := f.store.Reads()
+		_, err := f.save(t)
+		after, _ := f.store.Reads()
+		if c.refusal == "" && err != nil || c.refusal != "" && (status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), c.refusal) || after != before) {
+			t.Errorf("%+v: %v after %d reads", c, err, after-before)
+		}
+		if c.refusal != "" {
+			nothingLeft(t, dir)
+		}
+	}
+}
+
 // TestSnapshotsAreFew holds two in the middle: a third one is refused. Canceled by their clients, they
 // leave nothing and give their places back.
 func TestSnapshotsAreFew(t *testing.T) {

@@ -35,7 +35,7 @@ import (
 )
 
 // ErrNoSpace says that going on would have left the disk without the room that its other user needs.
-var ErrNoSpace = errors.New("dbfile: not enough space on the disk")
+var ErrNoSpace = errors.New("the rest of the free space is reserved")
 
 const (
 	// reserveBytes must stay free on the disk: a node whose log finds no room stops.
@@ -62,6 +62,9 @@ type Meta struct {
 
 // Writer makes one file.
 type Writer struct {
+	// Progress, if set, is told how many of the keys Finish has written.
+	Progress func(done, total int64)
+
 	dir  string
 	free func() (uint64, error)
 
@@ -81,7 +84,7 @@ type Writer struct {
 type lease struct{ id, ttl, remaining int64 }
 
 // New returns a writer with a folder of its own below dir, which is made as well. free says how many
-// bytes the disk has left; nil means enough.
+// bytes of the disk it may still take; nil means enough.
 func New(dir string, free func() (uint64, error)) (*Writer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -99,11 +102,20 @@ func New(dir string, free func() (uint64, error)) (*Writer, error) {
 // room checks the disk before a batch or a run is written.
 func (w *Writer) room() error {
 	free, err := w.free()
+	if err == nil && free < reserveBytes {
+		return ErrNoSpace
+	}
+	return err
+}
+
+// CheckSpace fails with ErrNoSpace if keys of a logical size do not fit. They are on disk twice while the file is made.
+func (w *Writer) CheckSpace(logicalBytes int64) error {
+	free, err := w.free()
 	if err != nil {
 		return err
 	}
-	if free < reserveBytes {
-		return fmt.Errorf("%w: %d MiB are free and %d MiB must stay so", ErrNoSpace, free>>20, reserveBytes>>20)
+	if needed, usable := 2*logicalBytes, max(int64(free)-reserveBytes, 0); needed > usable {
+		return fmt.Errorf("it needs at least %d MiB and may use %d MiB, because %w", needed>>20, usable>>20, ErrNoSpace)
 	}
 	return nil
 }
@@ -131,14 +143,14 @@ func (w *Writer) Keys(kvs []*mvccpb.KeyValue) error {
 	return nil
 }
 
-// Deletions adds all keys that the revision deleted. It must directly follow Begin.
+// Deletions adds keys that the revision deleted. Its calls must directly follow Begin, and together add all of those.
 func (w *Writer) Deletions(keys [][]byte) error {
 	for _, key := range keys {
 		if err := w.runs.add(&mvccpb.KeyValue{Key: key, ModRevision: int64(w.rev)}); err != nil {
 			return err
 		}
 	}
-	w.whole, w.deletions = true, int64(len(keys))
+	w.whole, w.deletions = true, w.deletions+int64(len(keys))
 	return nil
 }
 
@@ -286,12 +298,16 @@ func (w *Writer) writeLeases(ctx context.Context) error {
 
 func (w *Writer) writeKeys(ctx context.Context) error {
 	b := batch{w: w, bucket: bucketKey}
-	var main, sub int64
+	var main, sub, done int64
 	err := w.runs.merge(func(rev int64, value []byte) error {
 		// What one transaction wrote has one revision, and its changes are numbered. Their own numbers
 		// are not in what is read; the order of keys is as good, and the same each time.
 		if sub++; rev != main {
 			main, sub = rev, 0
+		}
+		done++
+		if w.Progress != nil && b.tx == nil { // between two batches
+			w.Progress(done, w.runs.added)
 		}
 		key := revisionKey(main, sub)
 		if main == int64(w.rev) && sub < w.deletions { // they were added first

@@ -35,6 +35,7 @@ type runs struct {
 	ends  []int64 // of the runs in the file
 	data  []byte  // of the next run
 	index []entry
+	added int64
 }
 
 // entry is where a key-value lies in runs.data.
@@ -57,6 +58,7 @@ func (r *runs) add(kv *mvccpb.KeyValue) error {
 	if r.data, err = (proto.MarshalOptions{}).MarshalAppend(r.data, kv); err != nil {
 		return err
 	}
+	r.added++
 	r.index = append(r.index, entry{rev: kv.ModRevision, at: at, end: len(r.data)})
 	if len(r.data)+entryBytes*len(r.index) < r.max {
 		return nil
