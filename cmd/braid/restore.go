@@ -19,6 +19,7 @@ import (
 	"braid/cmd/internal/backup/repository"
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/backup/rewind"
+	"braid/cmd/internal/backup/toetcd"
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/diagnose/doctor"
@@ -34,9 +35,10 @@ func restoreCommand() *cobra.Command {
 	var d destinationFlags
 	var point pointFlags
 	var prefix rewind.Options
+	var snapshot toetcd.Options
 	var client clientFlags
 	member := memberFlags()
-	c := &cobra.Command{Use: "restore FILE|DEST", Short: "make a data directory from a snapshot file, a backup, or a point in a continuous backup; or restore one prefix", Args: exactArgs(1),
+	c := &cobra.Command{Use: "restore FILE|DEST", Short: "make a data directory from a snapshot file, a backup, or a point in a continuous backup; or an etcd snapshot; or restore one prefix", Args: exactArgs(1),
 		Long: `Make a data directory from a file written by "etcdctl snapshot save", of etcd or Braid, or from a directory
 or s3://BUCKET/PREFIX written by "braid backup".
 
@@ -53,14 +55,18 @@ From the repository of a continuous backup, it restores the newest state, or tha
 Clients may have seen later writes. So the cluster raises its revision at its first start and compacts there, and
 the restored leases run out without renewals. For a migration that loses no write, pass --keep-revision.
 
-With --prefix, it makes no directory. It returns the keys with that prefix to the target, in a running cluster.`,
+With --prefix, it makes no directory. It returns the keys with that prefix to the target, in a running cluster.
+
+With --etcd-snapshot, it writes a backup or a target as a snapshot file for etcd 3.7, with the same revision, all leases and
+users, and no history. It needs no cluster, and free space for twice the file. --include-prefix and --exclude-prefix
+divide the keys among several files.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.Bump < 0 {
 				return &config.UsageError{Msg: fmt.Sprintf("--bump-revision=%d: revisions cannot go back", o.Bump)}
 			}
 			name, err := applyMemberFlags(member, &o)
 			if err == nil {
-				err = cmp.Or(prefix.Check(cmd), point.parse(&o))
+				err = cmp.Or(snapshot.Parse(cmd.Flags(), usageview.ParsePrefix), prefix.Check(cmd), point.parse(&o))
 			}
 			if err == nil && prefix.Prefix != "" {
 				parsed, invalid := usageview.ParsePrefix(prefix.Prefix)
@@ -85,6 +91,8 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 				return fmt.Errorf(`--%s needs a repository of "braid backup --continuous", and there is none at %s`, point.given(), args[0])
 			case point.list:
 				return printPoints(cmd.OutOrStdout(), point.output, repo.Catalog)
+			case snapshot.File != "":
+				return point.restoreSnapshot(ctx, cmd, source, repo, &snapshot, o)
 			case prefix.Prefix != "":
 				return point.restorePrefix(ctx, cmd, &client, repo, prefix)
 			}
@@ -137,6 +145,8 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 	point.register(c, &o)
 	client.register(c)
 	prefix.Register(c)
+	snapshot.Register(f)
+	cli.RefuseRepeats(f, "etcd-snapshot", "write each file with a command of its own")
 	cli.RefuseRepeats(f, "prefix", "restore each prefix with a command of its own")
 	return c
 }

@@ -34,17 +34,13 @@ func fromBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*
 		if !b.Whole {
 			res.markPartial(mvcc.Revision(b.Revision))
 		}
-		return res.load(ctx, staging, o, func(w *Writer) error { return writeShare(ctx, b, w, o.stage(0, keysPercent), res) })
+		return res.load(ctx, staging, o, func(w *Writer) error { return writeShare(ctx, b, w, o.Stage(0, keysPercent), res) })
 	})
 }
 
 // describe takes the users and the layout from a backup. content identifies the keys.
 func (res *Result) describe(ctx context.Context, b *backup.Reader, content string, o Options) error {
-	settings, err := b.ReadAuth(ctx)
-	if err == nil {
-		res.Settings, err = checkSettings(settings)
-	}
-	if err != nil {
+	if err := res.readUsers(ctx, b); err != nil {
 		return err
 	}
 	for _, r := range b.Ranges[1:] {
@@ -62,6 +58,14 @@ func (res *Result) describe(ctx context.Context, b *backup.Reader, content strin
 	res.addSplitKeys(o.SplitKeys)
 	res.divide(&b.Manifest)
 	return nil
+}
+
+func (res *Result) readUsers(ctx context.Context, b *backup.Reader) error {
+	settings, err := b.ReadAuth(ctx)
+	if err == nil {
+		res.Settings, err = checkSettings(settings)
+	}
+	return err
 }
 
 // hold returns this member's share, and counts it.

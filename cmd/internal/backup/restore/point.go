@@ -38,7 +38,7 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 			if err := res.allowForLoss(o, r.Newest()); err != nil {
 				return err
 			}
-			m := &merger{ctx: ctx, o: o.stage(0, keysPercent), res: res, full: b, local: res.hold(), total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
+			m := &merger{ctx: ctx, o: o.Stage(0, keysPercent), res: res, full: b, local: res.hold(), total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
 				changes: extsort.Sorter{Dir: staging, LastOnly: !o.KeepRevision}, leases: leaseSorter{records: extsort.Sorter{Dir: staging}}}
 			defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
 			if err := m.readLog(r.Changes(ctx, p, o.KeepRevision)); err != nil {
@@ -56,9 +56,10 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 
 // ReadSpan sorts a point's keys within a span into keys, and returns the TTLs of their leases. A TTL of 0 is unknown.
 func ReadSpan(ctx context.Context, r *repository.Reader, p repository.Point, span mvcc.Span, keys *extsort.Sorter, progress func(done, total int64)) (ttls map[int64]int64, err error) {
-	m := &merger{ctx: ctx, o: Options{Progress: progress}, res: &Result{}, span: span, keys: keys, total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
+	m := &merger{ctx: ctx, o: Options{Progress: progress}, res: &Result{}, span: span, total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
 		changes: extsort.Sorter{Dir: keys.Dir, LastOnly: true}, leases: leaseSorter{records: extsort.Sorter{Dir: keys.Dir}}}
 	defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
+	m.emit = func(v *mvcc.Version) error { return keys.AddVersion(ctx, v) }
 	if m.full, err = r.OpenFull(ctx, p.Full); err != nil {
 		return nil, err
 	}
@@ -123,8 +124,9 @@ type merger struct {
 	full        *backup.Reader
 	local       []bool
 	done, total int64
-	span        mvcc.Span       // limits the keys
-	keys        *extsort.Sorter // if set, receives them in place of w
+	span        mvcc.Span                 // limits the keys
+	wants       func(mvcc.Span) bool      // if set, selects the files of the backup that are read
+	emit        func(*mvcc.Version) error // if set, receives the keys in place of w
 
 	changes extsort.Sorter
 	leases  leaseSorter
@@ -223,13 +225,8 @@ func (m *merger) writeKeys() error {
 		}
 		return err
 	}
-	for i, r := range m.full.Ranges {
-		if m.full.Span(i).Intersect(m.span).Empty() {
-			m.total -= r.Records
-			continue
-		}
-		if err := m.full.ReadRange(m.ctx, i, func(v *mvcc.Version) error {
-			m.step()
+	for i := range m.full.Ranges {
+		if err := m.readRange(i, func(v *mvcc.Version) error {
 			if err := putChanges(v.Key); err != nil {
 				return err
 			}
@@ -249,6 +246,18 @@ func (m *merger) writeKeys() error {
 	return m.finishKey()
 }
 
+// readRange visits the keys of one of the backup's ranges, unless none is needed.
+func (m *merger) readRange(i int, visit func(*mvcc.Version) error) error {
+	if span := m.full.Span(i).Intersect(m.span); span.Empty() || m.wants != nil && !m.wants(span) {
+		m.total -= m.full.Ranges[i].Records
+		return nil
+	}
+	return m.full.ReadRange(m.ctx, i, func(v *mvcc.Version) error {
+		m.step()
+		return visit(v)
+	})
+}
+
 // put takes the versions by key, and oldest first.
 func (m *merger) put(v *mvcc.Version) error {
 	if !bytes.Equal(v.Key, m.key) {
@@ -259,8 +268,8 @@ func (m *merger) put(v *mvcc.Version) error {
 	}
 	before := m.lease
 	m.lease = v.Lease
-	if m.keys != nil {
-		return m.keys.AddVersion(m.ctx, v)
+	if m.emit != nil {
+		return m.emit(v)
 	}
 	if !m.holds(v.Key) {
 		return nil

@@ -33,6 +33,31 @@ const UnknownLeaseTTL = 60
 // unknownShown is how many of those leases a warning names.
 const unknownShown = 20
 
+// unknownLeases counts the leases that got UnknownLeaseTTL, and names the first.
+type unknownLeases struct {
+	count int64
+	ids   []string
+}
+
+// complete replaces a TTL of 0.
+func (u *unknownLeases) complete(id int64, rec *regionpb.LeaseRecord) {
+	if rec.TTL != 0 {
+		return
+	}
+	rec.TTL, rec.Remaining = UnknownLeaseTTL, 0
+	u.count++
+	if u.count <= unknownShown {
+		u.ids = append(u.ids, fmt.Sprintf("%016x", uint64(id)))
+	}
+}
+
+func (u *unknownLeases) report(res *Result) {
+	res.UnknownLeases = u.count
+	if u.count > 0 {
+		res.warn("the TTL of %d leases is unknown; they now have %d seconds: %s", u.count, UnknownLeaseTTL, strings.Join(u.ids, " "))
+	}
+}
+
 // Writer fills the state of a new cluster: first all versions, then the leases.
 type Writer struct {
 	id  uint64 // of the restore
@@ -42,10 +67,8 @@ type Writer struct {
 	batch    mvcc.Batch
 	bytes    int // in batch
 	// recent has the lease of each key in batch. It is nil until a version has a lease.
-	recent map[string]int64
-	// unknown counts the leases that got UnknownLeaseTTL, and unknownIDs names the first.
-	unknown    int64
-	unknownIDs []string
+	recent  map[string]int64
+	unknown unknownLeases
 	// retire makes the leases run out.
 	retire bool
 }
@@ -84,12 +107,12 @@ func (res *Result) load(ctx context.Context, staging string, o Options, fill fun
 		if err := res.runWriter(newWriter(res.ID, eng, load.NewBatch), fill); err != nil {
 			return err
 		}
-		return load.Finish(ctx, o.stage(keysPercent, 100).Progress)
+		return load.Finish(ctx, o.Stage(keysPercent, 100).Progress)
 	})
 }
 
-// stage returns Options whose Progress covers the restore from one percentage to another.
-func (o Options) stage(from, to int64) Options {
+// Stage returns Options whose Progress covers the restore from one percentage to another.
+func (o Options) Stage(from, to int64) Options {
 	report := o.Progress
 	o.Progress = func(done, total int64) {
 		if report != nil {
@@ -106,10 +129,7 @@ func (res *Result) runWriter(w *Writer, fill func(*Writer) error) (err error) {
 	if err := fill(w); err != nil {
 		return err
 	}
-	res.UnknownLeases = w.unknown
-	if w.unknown > 0 {
-		res.warn("the TTL of %d leases is unknown; they now have %d seconds: %s", w.unknown, UnknownLeaseTTL, strings.Join(w.unknownIDs, " "))
-	}
+	w.unknown.report(res)
 	return w.batch.Commit()
 }
 
@@ -201,12 +221,7 @@ func (w *Writer) putSole(v *mvcc.Version) error {
 
 // putLease takes a TTL of 0 as unknown.
 func (w *Writer) putLease(id int64, rec regionpb.LeaseRecord) error {
-	if rec.TTL == 0 {
-		rec.TTL, rec.Remaining = UnknownLeaseTTL, 0
-		if w.unknown++; w.unknown <= unknownShown {
-			w.unknownIDs = append(w.unknownIDs, fmt.Sprintf("%016x", uint64(id)))
-		}
-	}
+	w.unknown.complete(id, &rec)
 	if w.retire {
 		rec.Retire()
 	}
