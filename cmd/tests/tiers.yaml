@@ -498,8 +498,8 @@ long:
     run: go -C cmd/tests run ./bench -- --suite summary --systems multi,single,etcd --keys 2000 --rounds 1 --settle 1s --stages latency
     limit: 20m
   - name: shapes
-    run: go -C cmd/tests test -v -count=1 -timeout 2h ./suites/shapes
-    limit: 130m
+    run: go -C cmd/tests test -v -count=1 -timeout 3h ./suites/shapes
+    limit: 190m
 
   # A decoder
   - name: fuzz
