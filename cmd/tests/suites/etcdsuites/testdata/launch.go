@@ -32,8 +32,8 @@ import (
 // boundaries separate the keys that the tests use together, such as a key and the leasing package's record of its owner.
 var boundaries = []string{"foo/", "k", "key/5", "pfx/", "test"}
 
-// needsLocalData is a test that reads from the last running member. That works only at a member with a replica.
-const needsLocalData = "TestLeasingGetSerializable"
+// needLocalData are the tests that depend on a documented difference of members without replicas; see README.md.
+var needLocalData = []string{"TestLeasingGetSerializable", "TestLeaseLeases"}
 
 // socket is where a node listens for the test's clients, below its directory.
 const socket = "client:0"
@@ -89,7 +89,7 @@ func (c *Cluster) startNodes(t testutil.TB) ([]*proc.Node, error) {
 	size, flags := len(c.Members), []string{fmt.Sprint("--bcrypt-cost=", m.BcryptCost),
 		// The tests' timeouts assume the framework's short elections.
 		fmt.Sprint("--heartbeat-interval=", m.TickMs), fmt.Sprint("--election-timeout=", m.TickMs*uint(m.ElectionTicks))}
-	large := os.Getenv("SMALL") != "1" && t.Name() != needsLocalData
+	large := os.Getenv("SMALL") != "1" && !slices.Contains(needLocalData, t.Name())
 	if large {
 		size, flags = largecluster.Members, append(flags, largecluster.Flags(boundaries)...)
 	}
