@@ -276,6 +276,10 @@ func TestReplacementIsRefusedOrResumed(t *testing.T) {
 		}
 		m.run(100)
 	}
+	m.expect(pdpb.Command{Kind: pdpb.ClaimMember, Member: id, Claim: 1}, nil)
+	m.down[id] = false
+	m.settle()
+	refused(id, "that replacement is complete")
 	m.expect(removal(id), nil)
 	m.settle()
 	refused(6, "removed already")

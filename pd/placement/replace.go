@@ -44,6 +44,9 @@ func NextReplacementCommand(v View, old raftid.StoreID, peerURLs []string, repor
 		return 0, nil, deny("it has been removed already; add a member with braid --join")
 	case !listed:
 		return 0, nil, pdpb.RefusedNotFound
+	case v.Alive(old) && slices.ContainsFunc(c.Removed, func(id raftid.StoreID) bool { return membership.ReplacementID(c, id) == old }):
+		// Success could make a script go on to wipe it.
+		return 0, nil, deny("it responds, and has itself replaced a member; that replacement is complete, and needs nothing more")
 	}
 	if err := checkReplaceable(newLayout(v), &dead, reports); err != nil {
 		return 0, nil, err

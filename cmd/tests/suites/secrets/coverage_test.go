@@ -27,6 +27,7 @@ var harmless = map[string]string{
 	"initial-cluster-token":         "names a cluster, and is logged as by etcd",
 	"discovery-token":               "names a cluster, and is logged as by etcd",
 	"discovery-auth-token":          "the internal name of discovery-config.client.auth.token",
+	"peer-urls":                     "goes into the member list, which every client may read",
 	"s3-sse-kms-key-id":             "names a key that stays in the server",
 	"AWS_ACCESS_KEY_ID":             "names a key, and is sent in the clear",
 }

@@ -16,7 +16,7 @@ import (
 const sectionCloud = "with the delays of a cloud"
 
 // cloudStages have their own clusters, because peer addresses are fixed at creation. The data is small, so that the
-// delays decide. The heavy load comes last: after it, leaders stay spread for a minute.
+// delays decide. The heavy load comes last, so that what it leaves behind delays no other.
 func cloudStages() []stage {
 	stages := []stage{
 		{name: "cloud", about: "one client's puts, gets and transactions, and puts of 16, with --cloud-sync and --cloud-round-trip", measure: cloudLatency},
