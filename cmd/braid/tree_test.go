@@ -51,6 +51,7 @@ var examples = []string{
 	"+ scheduler set --region-replicas=3",
 	"+ scheduler status",
 	"+ operator list --all",
+	"store ok-to-stop n4 --wait",
 	"store drain n4",
 	"+ store list",
 	"cluster remove n4",
