@@ -294,6 +294,7 @@ release:
   - name: cases
     needs: [namespaces]
     run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases
+    skips: needs -full
     limit: 30m
   # With TLS and a password, as a user without the root role
   - name: production

@@ -1,0 +1,95 @@
+package cases
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/tests/proc"
+	"braid/cmd/tests/target"
+	tc "braid/cmd/tests/testcluster"
+)
+
+const (
+	kubePrefix = "/registry/"
+	podsPrefix = kubePrefix + "pods/"
+	// progressPeriod is how often an API server requests progress while a read waits for its cache.
+	progressPeriod = 100 * time.Millisecond
+)
+
+// TestProgressDelay measures at each of nine members how long a read from an API server's cache waits, beside about 200
+// of Kubernetes' writes a second. The pods span three regions.
+func TestProgressDelay(t *testing.T) {
+	if !*full || *production {
+		t.Skip("needs -full, without -production")
+	}
+	const members, kubeNodes, duration, p99Max = 9, 660, 40 * time.Second, 10 * time.Millisecond
+	splits := []string{"leases/", "minions/", "pods/", "pods/object-000002", "pods/object-000004"}
+	s := start(t, members, layout{splits: kubePrefix + strings.Join(splits, ","+kubePrefix)}, "--region-replicas=3")
+	load := bounds.Run(t, tc.Braid(t), "bench", "kubernetes", "--prefix="+kubePrefix, "--no-prev-kv", "--warm-up=10s",
+		fmt.Sprint("--nodes=", kubeNodes), fmt.Sprint("--duration=", duration+10*time.Second), "--endpoints="+strings.Join(s.Endpoints(), ","))
+	tc.Must(t, proc.Wait(t.Context(), 15*time.Second))
+
+	first := s.revision()
+	delays, errs := make([][]time.Duration, members), make([]error, members)
+	var readers sync.WaitGroup
+	for node := range members {
+		client := tc.Dial(t, clientv3.Config{Endpoints: []string{s.Nodes[node].Endpoint()}})
+		readers.Go(func() { delays[node], errs[node] = s.readFromCache(client, node, int(duration/progressPeriod)) })
+		time.Sleep(progressPeriod / members)
+	}
+	began := time.Now()
+	readers.Wait()
+	t.Logf("%.0f writes per second", float64(s.revision()-first)/time.Since(began).Seconds())
+	for node, d := range delays {
+		tc.Must(t, errs[node])
+		name, p99 := s.Nodes[node].Name, quantile(d, 0.99)
+		t.Logf("%s: median %v, p99 %v", name, quantile(d, 0.5).Round(10*time.Microsecond), p99.Round(10*time.Microsecond))
+		if p99 > p99Max {
+			target.Miss(t, "%s: the p99 of a progress response at %s is %v", t.Name(), name, p99)
+		}
+	}
+	load.Succeeds()
+}
+
+// readFromCache gets the revision from the next member, and requests progress on a watch of all pods until a response
+// reaches it. It returns the times from the first request to that response.
+func (s *store) readFromCache(client *clientv3.Client, node, reads int) (delays []time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Minute)
+	defer cancel()
+	responses := client.Watch(ctx, podsPrefix, clientv3.WithPrefix())
+	tick := time.NewTicker(progressPeriod)
+	defer tick.Stop()
+	var asked time.Time
+	var wanted int64
+	for len(delays) < reads {
+		select {
+		case r, open := <-responses:
+			if !open || r.Err() != nil {
+				return nil, fmt.Errorf("the watch ended: %w", errors.Join(r.Err(), ctx.Err()))
+			}
+			if wanted != 0 && r.IsProgressNotify() && r.Header.Revision >= wanted {
+				delays, wanted = append(delays, time.Since(asked)), 0
+			}
+		case <-tick.C:
+			if wanted == 0 {
+				resp, err := s.kv((node+len(delays))%len(s.Nodes)).Range(ctx, &pb.RangeRequest{Key: []byte(podsPrefix)})
+				if err != nil {
+					return nil, err
+				}
+				wanted, asked = resp.Header.Revision, time.Now()
+			}
+			if err := client.RequestProgress(ctx); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return delays, nil
+}
