@@ -78,6 +78,7 @@ func TestPageDuringRebalance(t *testing.T) {
 
 	tc.Must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[3].Kill()))
 	b.awaitText("#findings", "n4 is down")
+	b.awaitText("#findings", "no voter to spare")
 	b.awaitText("#findings", "braid recover --lost n2,n4")
 	b.awaitText("#summary", "3 of 5")
 	b.awaitText("#contributors", "from 3 of 5 nodes")
