@@ -220,7 +220,7 @@ type Hub struct {
 	asking map[*Stream]struct{} // have progress requests that wait
 	hint   mvcc.Revision        // compaction floor told by Compacted; guarded by mu
 
-	confirmations confirmations // guarded by mu
+	confirmations confirmations
 
 	tracked map[uint64][]*source // sources that became idle, by region; guarded by mu
 

@@ -2,6 +2,7 @@ package watchsvc
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"braid/mvcc"
@@ -22,15 +23,17 @@ type progress struct {
 // confirmations are the hub's calls of Options.Confirm, numbered from 1. One is in flight at a time. A request waits
 // for one that begins after it, since an earlier one may miss a write that was acknowledged before the request.
 type confirmations struct {
-	wanted, begun, ended uint64
-	revision             mvcc.Revision // the highest confirmed
+	wanted, begun uint64 // guarded by Hub.mu
+	// The results arrive on a goroutine that linearizable reads depend on, and that must not wait for Hub.mu.
+	ended    atomic.Uint64
+	revision atomic.Int64 // the highest confirmed; set before ended
 }
 
 // confirm begins a confirmation if a request waits for one.
 func (h *Hub) confirm() {
 	h.mu.Lock()
 	c := &h.confirmations
-	due := c.wanted > c.begun && c.begun == c.ended
+	due := c.wanted > c.begun && c.begun == c.ended.Load()
 	if due {
 		c.begun++
 	}
@@ -41,10 +44,9 @@ func (h *Hub) confirm() {
 }
 
 func (h *Hub) confirmed(rev mvcc.Revision) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
 	c := &h.confirmations
-	c.ended, c.revision = c.begun, max(c.revision, rev)
+	c.revision.Store(max(c.revision.Load(), int64(rev)))
+	c.ended.Add(1)
 	signal(h.wake)
 }
 
@@ -124,8 +126,8 @@ func (s *Stream) answerProgress(now time.Time) {
 	kept := s.asked[:0]
 	var awaited mvcc.Revision
 	for _, p := range s.asked {
-		if c := &s.hub.confirmations; p.confirmation != 0 && p.confirmation <= c.ended {
-			p.target, p.confirmation = max(p.target, c.revision), 0
+		if c := &s.hub.confirmations; p.confirmation != 0 && p.confirmation <= c.ended.Load() {
+			p.target, p.confirmation = max(p.target, mvcc.Revision(c.revision.Load())), 0
 			if lastStart() > p.target {
 				continue
 			}

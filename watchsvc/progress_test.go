@@ -118,3 +118,24 @@ func TestProgressWithoutQuorum(t *testing.T) {
 		t.Errorf("%d confirmations began while one was in flight", len(calls))
 	}
 }
+
+// A confirmation arrives on the goroutine that delivers the read points of all reads.
+func TestConfirmationDoesNotWaitForTheHub(t *testing.T) {
+	l, calls := newConfirmingLab(t, time.Hour)
+	s := l.hub.NewStream()
+	defer s.Close()
+	l.watch(s, 0, mvcc.Span{Start: []byte("c")})
+	s.RequestProgress()
+	done, returned := confirm(t, calls), make(chan struct{})
+	l.hub.mu.Lock()
+	defer l.hub.mu.Unlock()
+	go func() {
+		done(1)
+		close(returned)
+	}()
+	select {
+	case <-returned:
+	case <-time.After(time.Minute):
+		t.Error("the confirmation waits for the hub's lock")
+	}
+}
