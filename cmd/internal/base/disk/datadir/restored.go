@@ -87,7 +87,8 @@ const (
 	// shareFormat is for a file with Replicas. A release that ignored the field would serve missing ranges as empty.
 	// It is also for one with AutoSplitKeys, because release 0.1 cannot decode the descriptors of such regions.
 	shareFormat = 2
-	// sizedShareFormat is for a file with Shares, which release 0.8 would ignore with the same result.
+	// sizedShareFormat is for a file with Shares, until the cluster has bootstrapped. Release 0.8 would ignore them, and
+	// so serve missing ranges as empty.
 	sizedShareFormat = 3
 )
 
@@ -136,7 +137,7 @@ func WriteRestored(dir string, r *Restored) error {
 	if len(r.Shares) > 0 {
 		format = sizedShareFormat
 	}
-	data, err := json.MarshalIndent(restoredFile{format, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.SplitKeys, r.AutoSplitKeys, r.Origin}, "", "  ")
+	data, err := encodeRestored(format, r)
 	if err != nil {
 		return err
 	}
@@ -144,6 +145,26 @@ func WriteRestored(dir string, r *Restored) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(append(data, '\n'))
+	_, err = f.Write(data)
 	return errors.Join(err, f.Sync(), f.Close(), wal.OS.SyncDir(dir))
+}
+
+func encodeRestored(format int, r *Restored) ([]byte, error) {
+	data, err := json.MarshalIndent(restoredFile{format, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.SplitKeys, r.AutoSplitKeys, r.Origin}, "", "  ")
+	return append(data, '\n'), err
+}
+
+// ForgetShares drops the Shares of a cluster that has bootstrapped. Its directory has the placement from then on, and
+// release 0.8 can open the data directory.
+func ForgetShares(dir string, r *Restored) error {
+	if r == nil || len(r.Shares) == 0 {
+		return nil
+	}
+	rest := *r
+	rest.Shares = nil
+	data, err := encodeRestored(shareFormat, &rest)
+	if err != nil {
+		return err
+	}
+	return ReplaceFile(filepath.Join(dir, RestoredFile), data)
 }
