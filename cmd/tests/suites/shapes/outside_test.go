@@ -64,7 +64,8 @@ func startDistant(t *testing.T, members, regions int) *store {
 	for i := 1; i < regions; i++ {
 		keys = append(keys, folder(i*folders/regions))
 	}
-	c := tc.New(t, bounds, tc.Braid(t), members, "--auth-token-ttl=7200", "--region-replicas=3", "--region-split-keys="+strings.Join(keys, ","))
+	// The members share a few cores, and elections would count as the cost of calls.
+	c := tc.New(t, bounds, tc.Braid(t), members, "--election-timeout=5000", "--auth-token-ttl=7200", "--region-replicas=3", "--region-split-keys="+strings.Join(keys, ","))
 	founders := members
 	if members > 3 {
 		founders--
