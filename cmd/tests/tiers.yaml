@@ -303,7 +303,7 @@ release:
       go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production
       go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production -etcd -run 'Restart|Token|Reattach'
       go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -etcd -run TxnAll
-    skips: etcd has no regions|on etcd,
+    skips: etcd has no regions|on etcd,|needs -full
     limit: 1h
 
   # Faults
