@@ -66,7 +66,8 @@ func checkStop(cmd *cobra.Command, f *clientFlags, names []string, wait bool) (v
 			if err != nil {
 				return v, err
 			}
-			if v = stopcheck.Check(s, ids, stopcheck.Mutants{}); v.OK || v.Hopeless || !wait {
+			v = stopcheck.Check(s, ids, stopcheck.Mutants{})
+			if v.OK || v.Hopeless || !wait {
 				return v, nil
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "waiting: %s\n", v.Summary())

@@ -153,7 +153,8 @@ func (r *release) apply(all manifests) {
 
 func (r *release) upgrade(all manifests) {
 	hook := r.start(all.only(r.t, "Job", "pre-upgrade"), "pre-upgrade", hookHost)
-	if hook.Succeeds(); strings.Contains(hook.Output(), "failed to examine") {
+	hook.Succeeds()
+	if strings.Contains(hook.Output(), "failed to examine") {
 		r.t.Errorf("the hook did not ask whether the pods are ok to stop:\n%s", hook.Output())
 	}
 	r.apply(all)

@@ -95,7 +95,8 @@ func (k *kubelet) environment(c container, pod, zone string) (env, args []string
 			value = string(tc.Value(os.ReadFile(filepath.Join(k.source("secret", ref.Name), ref.Key)))(k.t))
 		} else if v.ValueFrom != nil {
 			var known bool
-			if value, known = fields[v.ValueFrom.FieldRef.FieldPath]; !known {
+			value, known = fields[v.ValueFrom.FieldRef.FieldPath]
+			if !known {
 				k.t.Fatalf("%s: the source of %s is not supported", pod, v.Name)
 			}
 		}

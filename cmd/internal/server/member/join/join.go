@@ -113,7 +113,8 @@ func (j *Joiner) attempt(ctx context.Context, url string) (Place, error) {
 		return Place{}, refusal{err}
 	}
 	if member == nil {
-		if member, err = j.add(ctx, url, cluster); err != nil {
+		member, err = j.add(ctx, url, cluster)
+		if err != nil {
 			return Place{}, err
 		}
 	}

@@ -120,7 +120,8 @@ func (s *Startup) requestDialBack(ctx context.Context, cluster join.Cluster, req
 	}
 	if unreached == nil && old.description != nil {
 		// Release 0.8 does not dial back. The node can at least find a URL that leads elsewhere from its own machine.
-		if unreached = dialBack(ctx, s.Dial, req); unreached == nil {
+		unreached = dialBack(ctx, s.Dial, req)
+		if unreached == nil {
 			return old, nil
 		}
 	}
