@@ -3,6 +3,7 @@ package remote
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"testing"
@@ -105,6 +106,46 @@ func TestBatchesFollowReplicasThatLeaveOrAreCompacted(t *testing.T) {
 	for _, g := range s.service.segments {
 		if own := compacted.Descriptor.Span.Covers(g.span); own != (g.Collected() == 5) {
 			t.Errorf("%v has the GC threshold %d", g.span, g.Collected())
+		}
+	}
+}
+
+func TestArrivingWatchersSharePolls(t *testing.T) {
+	const regions, arriving = 2000, 100
+	start := func(i int) []byte { return fmt.Appendf(nil, "a%04d", i) }
+	c := newCluster(Config{}, 0)
+	r, s := c.put(), c.stores[2]
+	for i := range regions {
+		left, right := r.regions[i].Split(start(i), pdpb.RegionID(i+2), 1, 1)
+		r.regions = append(r.regions[:i], left, right)
+	}
+	s.directory = c.Current()
+	s.service.DirectoryChanged()
+	for _, other := range c.stores[:2] {
+		other.remove(other.replicas[0])
+		other.directory = c.Current()
+		for _, d := range r.regions {
+			other.install(d, c.Current())
+		}
+	}
+	for i := range regions {
+		if i == regions-arriving {
+			c.run(time.Second)
+			c.polled = traffic{}
+		}
+		s.watch(mvcc.Span{Start: start(i), End: start(i + 1)}, 0)
+		if i >= regions-arriving {
+			c.run(5 * time.Millisecond)
+		}
+	}
+	c.run(50 * time.Millisecond)
+	if c.polled.polls > arriving/3 {
+		t.Errorf("%d watchers took %d polls", arriving, c.polled.polls)
+	}
+	t.Log(c.polled)
+	for i := range regions {
+		if s.service.sourceOf(start(i)) == 0 {
+			t.Fatalf("the region at %s has no source", start(i))
 		}
 	}
 }

@@ -130,8 +130,10 @@ type Service struct {
 	seams         [][]byte // boundaries between remote segments that regions lacks
 	wanted        []*segment
 	subscriptions []*subscription
+	rewatchAt     time.Duration // before this, rewatched does not rebuild wanted
 
 	stale      atomic.Bool   // wanted, the watched remote segments, must be rebuilt
+	rewatched  atomic.Bool   // likewise, but it can wait: only watchers have come or gone
 	subscribed atomic.Bool   // wanted is not empty
 	losses     atomic.Uint64 // how often a local replica gave up keys (X4)
 }

@@ -24,6 +24,9 @@ const (
 	// unreachableAfter is for how long all polls for a region may fail, although its stores respond to probes. The
 	// transport has as much patience with a connection for entries.
 	unreachableAfter = time.Minute
+	// segmentsPerMillisecond sets the pause between changes of the watched segments. Each change replaces a poll that
+	// names all of its store's, so one for each arriving watcher would cost the square of their number.
+	segmentsPerMillisecond = 50
 )
 
 // upstream is the state of a segment's remote source.
@@ -87,10 +90,15 @@ func (s *Service) sendPolls(now time.Duration, send Send) (next time.Duration) {
 		sub.segments = sub.segments[:0]
 	}
 	s.joinRemote()
-	if s.stale.Swap(false) {
+	if s.stale.Swap(false) || s.rewatched.Load() && now >= s.rewatchAt {
+		s.rewatched.Store(false)
 		s.findWanted()
+		s.rewatchAt = now + time.Duration(len(s.wanted)/segmentsPerMillisecond)*time.Millisecond
 	}
 	next = s.assign(now)
+	if s.rewatched.Load() {
+		next = min(next, max(now, s.rewatchAt))
+	}
 	current := s.cfg.Order.Current()
 	for _, sub := range s.subscriptions {
 		eager := sub.eager(now) && !s.cfg.Mutants.StayLazy

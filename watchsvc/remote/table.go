@@ -124,8 +124,8 @@ func (g *segment) Remote() bool { return g.source.Load() == nil }
 // Watched implements watchsvc.Source.
 func (g *segment) Watched(on bool) {
 	g.watched.Store(on)
-	if g.source.Load() == nil {
-		g.service.invalidate()
+	if g.source.Load() == nil && !g.service.rewatched.Swap(true) {
+		g.service.signal()
 	}
 }
 
