@@ -27,6 +27,7 @@ const (
 	// folders have two keys each, and regions divide them evenly.
 	folders      = 5000
 	settleRounds = 18
+	attempts     = 3
 	roundTrip    = 2 * time.Millisecond
 )
 
@@ -127,8 +128,9 @@ func (s *store) count(do func()) (used counters, elapsed time.Duration) {
 
 // cost is that of one call.
 type cost struct {
-	requests     float64
-	fastest, cpu time.Duration
+	calls             int // how many were measured
+	requests, records float64
+	fastest, cpu      time.Duration
 }
 
 func (c cost) String() string {
@@ -141,29 +143,47 @@ func (c cost) String() string {
 	return fmt.Sprintf("%.0f / %s / %s", c.requests, ms(c.fastest), ms(c.cpu))
 }
 
-// measure makes a call for a second or so, one at a time, and subtracts what the idle cluster would have used.
+// measure returns the cost of a call, and checks that a read writes to no log.
 func (c *caller) measure(call call) cost {
 	t := c.store.T
 	ctx, cancel := context.WithCancel(bounds.Context(t))
 	defer cancel()
 	do := tc.Value(call.prepare(ctx, c))(t)
 	tc.Must(t, do()) // fills caches, and finds the leaders
+	// A flush, also a late one, makes every region record a truncation. Only what recurs in every attempt is due to the call.
+	var result cost
+	for range attempts {
+		result = c.repeat(call.name, do)
+		if call.writes || result.records < 1 {
+			return result
+		}
+	}
+	if result.calls >= 10 {
+		target.Miss(t, "%s: each read wrote %.0f records to logs", call.name, result.records)
+	}
+	return result
+}
+
+// repeat makes a call for a second or so, one at a time, and subtracts what the idle cluster would have used.
+func (c *caller) repeat(name string, do func() error) cost {
 	n, fastest := 0, time.Hour
 	used, elapsed := c.store.count(func() {
 		for began := time.Now(); n == 0 || time.Since(began) < time.Second && n < 500; n++ {
 			start := time.Now()
 			if err := do(); err != nil {
-				t.Fatalf("%s: %v", call.name, err)
+				c.store.T.Fatalf("%s: %v", name, err)
 			}
 			fastest = min(fastest, time.Since(start))
 		}
 	})
 	idle := float64(elapsed) / float64(c.idleFor)
-	if records := used.records - idle*c.idle.records; !call.writes && n >= 10 && records >= float64(n) {
-		target.Miss(t, "%s: %d reads wrote %.0f records to logs", call.name, n, records)
+	return cost{
+		calls:    n,
+		requests: max(used.requests-idle*c.idle.requests, 0) / float64(n),
+		records:  (used.records - idle*c.idle.records) / float64(n),
+		fastest:  fastest,
+		cpu:      max(used.cpu-time.Duration(idle*float64(c.idle.cpu)), 0) / time.Duration(n),
 	}
-	cpu := max(used.cpu-time.Duration(idle*float64(c.idle.cpu)), 0)
-	return cost{max(used.requests-idle*c.idle.requests, 0) / float64(n), fastest, cpu / time.Duration(n)}
 }
 
 // caller is a client of a cluster in which each key has been written twice.
