@@ -109,7 +109,8 @@ func (r *reader) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision, 
 	span := req.Span
 	if req.Last {
 		var err error
-		if span.Start, err = startOfLast(state, span, rev, req.Limit); err != nil {
+		span.Start, err = startOfLast(state, span, rev, req.Limit)
+		if err != nil {
 			return nil, fmt.Errorf("region %d: scanning backward: %w", r.id, err)
 		}
 	}
@@ -146,7 +147,8 @@ func (r *reader) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision, 
 func startOfLast(state keycount.Scanner, span mvcc.Span, rev mvcc.Revision, n int64) ([]byte, error) {
 	start := span.Start
 	err := state.Scan(span, rev, mvcc.ScanOptions{NoMetadata: true, Backward: true}, func(v *mvcc.Version) bool {
-		if n--; n == 0 {
+		n--
+		if n == 0 {
 			start = bytes.Clone(v.Key)
 		}
 		return n > 0

@@ -396,7 +396,8 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 		}
 		resp := e.operands.get(req, rev)
 		if resp == nil {
-			if resp, err = e.r.reader.rangeAt(ctx, req, span, e.p, rev, e.first); err != nil {
+			resp, err = e.r.reader.rangeAt(ctx, req, span, e.p, rev, e.first)
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -52,7 +52,8 @@ func (r *reader) allLeases(ctx context.Context, p point) (list []regionpb.Lease,
 		l, err := leaseOf(kv)
 		list, invalid = append(list, l), cmp.Or(invalid, err)
 	})
-	if err = cmp.Or(err, invalid); err != nil {
+	err = cmp.Or(err, invalid)
+	if err != nil {
 		return nil, err
 	}
 	return list, nil

@@ -62,7 +62,8 @@ func (p *prefetch) count(span mvcc.Span) (keys int64, ok bool) {
 		if page == nil || !bytes.Equal(region.Start, span.Start) {
 			break
 		}
-		if keys += page.Count; region.Covers(span) {
+		keys += page.Count
+		if region.Covers(span) {
 			return keys, true
 		}
 		span.Start = region.End

@@ -81,7 +81,8 @@ func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 	var err error
 	if req.CountOnly {
 		var counted bool
-		if resp.Count, counted = pages.count(span); !counted {
+		resp.Count, counted = pages.count(span)
+		if !counted {
 			resp.Count, err = r.count(ctx, v, span)
 		}
 		return resp, err
@@ -95,7 +96,8 @@ func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 		resp.Count, counted = r.counts.get(span, rev)
 	} else if sel.last > 0 && pages.regions == nil {
 		var end rangeEnd
-		if end, counted, err = r.findEnd(ctx, v, span, sel.last, p.cut != 0); err != nil {
+		end, counted, err = r.findEnd(ctx, v, span, sel.last, p.cut != 0)
+		if err != nil {
 			return nil, err
 		} else if counted {
 			resp.Count, span = end.keys, end.span

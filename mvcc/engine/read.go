@@ -279,12 +279,14 @@ func (r reader) scanBackward(span mvcc.Span, at mvcc.Revision, tombstones bool, 
 	var v mvcc.Version
 	for it.Last(); it.Valid(); {
 		var found bool
-		if found, err = stepBack(it, b, at, &v); err != nil || found && (tombstones || !v.Tombstone()) && !fn(&v) {
+		found, err = stepBack(it, b, at, &v)
+		if err != nil || found && (tombstones || !v.Tombstone()) && !fn(&v) {
 			break
 		}
 	}
 	r.noteWaste(it, b.lower, b.upper)
-	if err = r.finish(it, err); err != nil {
+	err = r.finish(it, err)
+	if err != nil {
 		return fmt.Errorf("engine: backward scan %v: %w", span, err)
 	}
 	return nil
@@ -305,7 +307,8 @@ func stepBack(it *pebble.Iterator, b *readBuf, at mvcc.Revision, v *mvcc.Version
 		if steps == nextsBeforeSeek {
 			it.SeekGE(appendSeekSuffix(bytes.Clone(b.prefix), at))
 			take()
-			if err = cmp.Or(err, it.Error()); err == nil { // a seek would clear the iterator's error
+			err = cmp.Or(err, it.Error())
+			if err == nil { // a seek would clear the iterator's error
 				it.SeekLT(b.prefix)
 			}
 			break
@@ -313,7 +316,8 @@ func stepBack(it *pebble.Iterator, b *readBuf, at mvcc.Revision, v *mvcc.Version
 		take()
 		it.Prev()
 	}
-	if err = cmp.Or(err, it.Error()); err != nil || !found {
+	err = cmp.Or(err, it.Error())
+	if err != nil || !found {
 		return false, err
 	}
 	*v = mvcc.Version{}

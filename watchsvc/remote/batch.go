@@ -126,7 +126,8 @@ func (s *Server) serveBatch(ctx context.Context, payload []byte) ([]byte, error)
 		if !owned {
 			return nil, errMoved
 		}
-		if verdicts[i].floor = floor; floor > q.from {
+		verdicts[i].floor = floor
+		if floor > q.from {
 			verdicts[i].status, p, err = statusCompacted, empty, nil
 		}
 	}
@@ -191,7 +192,8 @@ func (h *History) getBatch(ctx context.Context, store raftid.StoreID, groups []*
 	if err != nil {
 		return nil, err
 	}
-	if data, err = h.callStore(ctx, store, rpcid.WatchLookupBatch, data); err != nil {
+	data, err = h.callStore(ctx, store, rpcid.WatchLookupBatch, data)
+	if err != nil {
 		return nil, err
 	}
 	responses, err := regionpb.DecodeBatch(data)
@@ -204,7 +206,8 @@ func (h *History) getBatch(ctx context.Context, store raftid.StoreID, groups []*
 	for i, response := range responses {
 		g := groups[i]
 		done, err := h.takeVersions(store, &g.route, g.lookups, response)
-		if g.lookups = g.lookups[done:]; err == nil && len(g.lookups) > 0 { // after an error, GetAll asks each replica
+		g.lookups = g.lookups[done:]
+		if err == nil && len(g.lookups) > 0 { // after an error, GetAll asks each replica
 			rest = append(rest, g)
 		}
 	}

@@ -53,7 +53,8 @@ func (l Local) Export(ctx context.Context, to router.Receiver) (rev mvcc.Revisio
 	c, err := choose(l.Regions, replicas, nil)
 	if _, incomplete := errors.AsType[*IncompleteError](err); incomplete {
 		replicas, unused := l.withPeers(ctx, pinned, own)
-		if c, err = choose(l.Regions, replicas, nil); err != nil {
+		c, err = choose(l.Regions, replicas, nil)
+		if err != nil {
 			err = errors.Join(err, unused)
 		}
 	}
@@ -130,7 +131,8 @@ func positionIn(state *engine.Snapshot, id pdpb.RegionID) (p region.Position, ok
 	if err != nil || !ok {
 		return p, false, err
 	}
-	if p, err = regionpb.DecodePosition(data); err != nil {
+	p, err = regionpb.DecodePosition(data)
+	if err != nil {
 		return p, false, fmt.Errorf("position of region %d: %w", id, err)
 	}
 	return p, true, nil

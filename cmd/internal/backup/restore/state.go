@@ -66,7 +66,8 @@ func SendPoint(ctx context.Context, r *repository.Reader, p repository.Point, sc
 	m := &merger{ctx: ctx, o: Options{Progress: o.Progress}, res: res, wants: to.Overlaps, emit: to.Key, total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
 		changes: extsort.Sorter{Dir: scratch, LastOnly: true}, leases: leaseSorter{records: extsort.Sorter{Dir: scratch}}}
 	defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
-	if m.full, err = r.OpenFull(ctx, p.Full); err != nil {
+	m.full, err = r.OpenFull(ctx, p.Full)
+	if err != nil {
 		return State{}, err
 	}
 	if err := res.readUsers(ctx, m.full); err != nil {

@@ -64,7 +64,8 @@ func (o *Options) Parse(flags *pflag.FlagSet, parsePrefix func(string) ([]byte, 
 	case o.quota <= 0:
 		return errors.New("--etcd-quota must be positive")
 	}
-	if o.keys.include, err = parsePrefixes("include-prefix", o.include, parsePrefix); err != nil {
+	o.keys.include, err = parsePrefixes("include-prefix", o.include, parsePrefix)
+	if err != nil {
 		return err
 	}
 	o.keys.exclude, err = parsePrefixes("exclude-prefix", o.exclude, parsePrefix)

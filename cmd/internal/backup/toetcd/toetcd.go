@@ -180,7 +180,8 @@ func save(ctx context.Context, db *dbfile.Writer, scratch, file string, progress
 		return err
 	}
 	sum := sha256.New()
-	if _, err = db.WriteTo(io.MultiWriter(&meter{ctx: ctx, total: db.Size(), progress: progress}, sum, f)); err == nil {
+	_, err = db.WriteTo(io.MultiWriter(&meter{ctx: ctx, total: db.Size(), progress: progress}, sum, f))
+	if err == nil {
 		_, err = f.Write(sum.Sum(nil))
 	}
 	if err := errors.Join(err, f.Sync(), f.Close(), ctx.Err(), checkAbsent(file)); err != nil {

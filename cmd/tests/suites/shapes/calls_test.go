@@ -144,7 +144,8 @@ func streamFolders(ctx context.Context, c *caller) error {
 	stream, err := pb.NewKVClient(c.ActiveConnection()).RangeStream(ctx, &pb.RangeRequest{Key: []byte(allFolders), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(allFolders))})
 	for keys := 0; err == nil; {
 		var chunk *pb.RangeStreamResponse
-		if chunk, err = stream.Recv(); errors.Is(err, io.EOF) {
+		chunk, err = stream.Recv()
+		if errors.Is(err, io.EOF) {
 			return expect("keys", keys, 2*folders)
 		}
 		keys += len(chunk.GetRangeResponse().GetKvs())
