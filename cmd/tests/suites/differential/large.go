@@ -23,7 +23,8 @@ func startLarge(ctx context.Context, name, bin, dir string, args ...string) (*Ta
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if t.layout, err = largecluster.Arrange(ctx, t.cluster); err != nil {
+	t.layout, err = largecluster.Arrange(ctx, t.cluster)
+	if err != nil {
 		return nil, errors.Join(err, t.close())
 	}
 	t.node = t.layout.Drained

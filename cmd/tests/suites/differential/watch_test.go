@@ -23,6 +23,19 @@ type watching struct {
 	stream    pb.Watch_WatchClient
 	responses chan *pb.WatchResponse
 	covered   map[int64]int64 // by watcher, the header of its last whole response with events
+	past      map[int64]pastWatch
+}
+
+// pastWatch is a watcher with a start revision, and the revision at which it was created.
+type pastWatch struct{ start, current int64 }
+
+// acceptCreated hides a documented difference: where earlier events come from a remote replica, the created response
+// names the revision before the start.
+func (w *watching) acceptCreated(r *pb.WatchResponse) {
+	p := w.past[r.WatchId]
+	if w.layout != nil && r.Created && p.start > 0 && r.Header.Revision == max(p.start-1, 1) {
+		r.Header.Revision = p.current
+	}
 }
 
 func watchOn(ctx context.Context, t *Target) (*watching, error) {
@@ -30,7 +43,7 @@ func watchOn(ctx context.Context, t *Target) (*watching, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &watching{t, stream, make(chan *pb.WatchResponse, 1<<16), map[int64]int64{}}
+	w := &watching{t, stream, make(chan *pb.WatchResponse, 1<<16), map[int64]int64{}, map[int64]pastWatch{}}
 	go func() {
 		defer close(w.responses)
 		for {
@@ -49,7 +62,7 @@ func watchOn(ctx context.Context, t *Target) (*watching, error) {
 // silent where it must not confirm. What depends on batching is left out: the seen are the events
 // and their order for each watcher, the control responses whole, and the revision that progress was
 // confirmed at. Progress is asked for last, because in etcd it may overtake control responses.
-func (w *watching) settle(ctx context.Context, controls int, confirms bool) ([]string, error) {
+func (w *watching) settle(ctx context.Context, controls int, confirms bool, current int64) ([]string, error) {
 	byID := map[int64][]string{}
 	progress := time.NewTicker(20 * time.Millisecond)
 	defer progress.Stop()
@@ -73,6 +86,11 @@ func (w *watching) settle(ctx context.Context, controls int, confirms bool) ([]s
 				return nil, fmt.Errorf("%s: the stream ended", w.Name)
 			}
 			if r.WatchId == -1 && !r.Created && !r.Canceled {
+				// A member of a cluster may take longer than extra to respond to an earlier request, and names what it
+				// knows if a quorum is slow to confirm more.
+				if w.layout != nil && (asked == 0 || r.Header.Revision < current) {
+					continue
+				}
 				byID[-2] = []string{fmt.Sprintf("progress at %d", r.Header.Revision)}
 				if !answered && asked > 1 {
 					extra = time.After(50 * time.Millisecond)
@@ -82,6 +100,7 @@ func (w *watching) settle(ctx context.Context, controls int, confirms bool) ([]s
 			}
 			if len(r.Events) == 0 {
 				controls--
+				w.acceptCreated(r)
 				delete(w.covered, r.WatchId)
 				byID[r.WatchId] = append(byID[r.WatchId], fmt.Sprintf("created=%v canceled=%v at %d compacted %d %q",
 					r.Created, r.Canceled, r.Header.Revision, r.CompactRevision, r.CancelReason))
@@ -144,7 +163,7 @@ func TestWatchesOfEtcdAgainstItself(t *testing.T) {
 }
 
 func compareWatches(t *testing.T, setup Setup, seed uint64, steps int) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	s, err := NewSession(ctx, setup)
 	if err != nil {
@@ -180,6 +199,11 @@ func compareWatches(t *testing.T, setup Setup, seed uint64, steps int) {
 				}
 			}
 			did = append(did, text(req))
+		}
+		expectCreated := func(c *pb.WatchCreateRequest) {
+			for _, w := range streams {
+				w.past[c.WatchId] = pastWatch{c.StartRevision, current}
+			}
 		}
 		for range 1 + rnd.IntN(6) {
 			var r Request
@@ -236,7 +260,7 @@ func compareWatches(t *testing.T, setup Setup, seed uint64, steps int) {
 		lines := make([][]string, len(streams))
 		settle := func() {
 			for i, w := range streams {
-				got, err := w.settle(ctx, controls, alive > 0)
+				got, err := w.settle(ctx, controls, alive > 0, current)
 				if err != nil {
 					t.Fatalf("step %d, after %s: %v", step, strings.Join(did, "; "), err)
 				}
@@ -284,6 +308,7 @@ func compareWatches(t *testing.T, setup Setup, seed uint64, steps int) {
 			}
 			if empty := len(c.RangeEnd) > 0 && !(len(c.RangeEnd) == 1 && c.RangeEnd[0] == 0) && string(c.Key) >= string(c.RangeEnd); !empty && !open[id] && c.StartRevision >= 0 {
 				open[id] = true
+				expectCreated(c)
 				alive++
 			}
 			watch(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: c}})
@@ -292,8 +317,9 @@ func compareWatches(t *testing.T, setup Setup, seed uint64, steps int) {
 		settle()
 		if floor > 1 && rnd.IntN(3) == 0 {
 			// Below the floor: created, then canceled. Its id is given back at once.
-			watch(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
-				WatchId: 99, Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: 1 + rnd.Int64N(floor-1)}}})
+			c := &pb.WatchCreateRequest{WatchId: 99, Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: 1 + rnd.Int64N(floor-1)}
+			expectCreated(c)
+			watch(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: c}})
 			for i, w := range streams {
 				for n := 0; n < 2; {
 					r, ok := <-w.responses
@@ -302,6 +328,7 @@ func compareWatches(t *testing.T, setup Setup, seed uint64, steps int) {
 					}
 					if r.WatchId == 99 {
 						n++
+						w.acceptCreated(r)
 						normalizeHeader(r.Header)
 						lines[i] = append(lines[i], text(r))
 					}

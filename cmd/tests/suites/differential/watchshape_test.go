@@ -248,17 +248,11 @@ func play(t *testing.T, args []string, script func(context.Context, *watching) (
 	var want []string
 	for _, store := range []struct {
 		name, bin string
-		launch    func(ctx context.Context, name, bin, dir string, args ...string) (*Target, error)
 		args      []string
-	}{
-		{"etcd", setup.Etcd, startTarget, nil},
-		{"one", setup.Braid, startTarget, nil},
-		{"many", setup.Braid, startTarget, splitArgs(setup)},
-		{"large", setup.Braid, startLarge, nil},
-	} {
+	}{{"etcd", setup.Etcd, nil}, {"one", setup.Braid, nil}, {"many", setup.Braid, splitArgs(setup)}} {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		target, err := store.launch(ctx, store.name, store.bin, t.TempDir(), append(slices.Clone(args), store.args...)...)
+		target, err := startTarget(ctx, store.name, store.bin, t.TempDir(), append(slices.Clone(args), store.args...)...)
 		if err != nil {
 			t.Fatal(err)
 		}

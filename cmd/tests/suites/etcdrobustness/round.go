@@ -109,7 +109,8 @@ func (r *round) run(ctx context.Context) (err error) {
 		return err
 	}
 	if r.nodes == largecluster.Members {
-		if r.layout, err = largecluster.Arrange(startCtx, r.cluster); err != nil {
+		r.layout, err = largecluster.Arrange(startCtx, r.cluster)
+		if err != nil {
 			return err
 		}
 	}
