@@ -18,7 +18,7 @@ var (
 	descRegions   = prometheus.NewDesc("braid_regions", "Regions of the cluster.", nil, nil)
 	descDegraded  = prometheus.NewDesc("braid_regions_underreplicated", "Regions with fewer reachable voters than they should have.", nil, nil)
 	descNoSpare   = prometheus.NewDesc("braid_groups_without_spare_voter", "Raft groups in which a voter is unreachable, and one more failure would cost the quorum.", nil, nil)
-	descRepairDue = prometheus.NewDesc("braid_scheduler_repair_due_seconds", "Time until the replicas of all unreachable members may be rebuilt elsewhere, on PD's leader. It is -1 if no repair is planned.", nil, nil)
+	descRepairDue = prometheus.NewDesc("braid_scheduler_repair_due_seconds", "Time until the replicas of all unreachable members may be rebuilt elsewhere, on PD's leader. It is --store-repair-after while all are up, and -1 if no repair will begin.", nil, nil)
 	descMissing   = prometheus.NewDesc("braid_region_missing_voters", "Voters that a region lacks, and what it waits for, on PD's leader.", []string{"region", "reason"}, nil)
 	descReplicas  = prometheus.NewDesc("braid_region_replicas", "Replicas assigned to this node.", nil, nil)
 	descWaiting   = prometheus.NewDesc("braid_placement_waiting_groups", "Raft groups with an unfinished move, merge or membership change, on PD's leader.", nil, nil)
