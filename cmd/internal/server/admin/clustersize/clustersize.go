@@ -25,7 +25,7 @@ type Size struct {
 	// Keys and Logical count each key once, however many replicas it has. Logical is all versions, uncompressed.
 	Keys    *uint64 `json:"keys,omitempty"`
 	Logical *uint64 `json:"logicalBytes,omitempty"`
-	// Estimated is set if a member with data did not report, or is receiving a copy.
+	// Estimated is set if a member with data did not report or is receiving a copy, or if regions differ in voters.
 	Estimated bool `json:"estimated"`
 	// Physical is the files of all members, except so many that did not report.
 	Physical   uint64 `json:"physicalBytes"`
@@ -38,7 +38,9 @@ func Of(members []Member, regions uint64) *Size {
 		Keys:    oneCopy(members, regions, func(m Member) *uint64 { return m.Keys }),
 		Logical: oneCopy(members, regions, func(m Member) *uint64 { return m.Logical }),
 	}
+	var voters uint64
 	for _, m := range members {
+		voters += m.Voters
 		if m.Physical == nil {
 			s.Unreported++
 		} else {
@@ -46,6 +48,7 @@ func Of(members []Member, regions uint64) *Size {
 		}
 		s.Estimated = s.Estimated || m.Voters > 0 && (m.Keys == nil || m.Logical == nil || m.Learners > 0)
 	}
+	s.Estimated = s.Estimated || voters%max(regions, 1) != 0
 	return s
 }
 

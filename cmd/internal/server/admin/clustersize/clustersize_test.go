@@ -21,6 +21,8 @@ func TestSize(t *testing.T) {
 			"1,000 key(s) and 1000 KiB logical, in one copy; 5.0 MiB physical on all members"},
 		"a voter receives a copy": {[]Member{first, both, both, receiver},
 			"about 1,010 key(s) and about 1010 KiB logical, in one copy; 4.0 MiB physical on all members"},
+		"a region lacks a voter": {[]Member{first, both, both},
+			"about 1,160 key(s) and about 1.1 MiB logical, in one copy; 3.0 MiB physical on all members"},
 		"one is down": {[]Member{{Voters: 1, RegionBytes: 900}, both, both, second},
 			"about 1,000 key(s) and about 1000 KiB logical, in one copy; 3.0 MiB physical on all members but 1 that did not respond"},
 		"one is down, without the scheduler": {[]Member{{Voters: 2}, holding(2, 0, 1000), holding(2, 0, 1000)},
