@@ -215,6 +215,8 @@ func loginHint(err error) string {
 	switch {
 	case changes.Is(err, rpctypes.ErrUserEmpty):
 		return " (authentication is enabled: pass --user, or set ETCDCTL_USER)"
+	case changes.Is(err, rpctypes.ErrUserNotFound):
+		return " (the certificate's common name is no user: pass root's certificate, or --user)"
 	case status.Code(err) == codes.PermissionDenied:
 		return " (the user needs the root role)"
 	}

@@ -153,6 +153,9 @@ func (f *clientFlags) examine(ctx context.Context, address string) (*doctorpb.Su
 	}
 	s, err = doctorpb.NewDoctorClient(conn).Examine(ctx, &doctorpb.ExamineRequest{}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 	text := withLoginHint(err)
+	if loginHint(err) != "" { // waiting does not cure a refusal of the user, whatever its code
+		return nil, fmt.Errorf("%s: %s", address, text)
+	}
 	switch status.Code(err) {
 	case codes.OK:
 		return s, nil

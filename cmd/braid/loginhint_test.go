@@ -16,6 +16,7 @@ func TestLoginHintIsOnlyForTheCommandsUser(t *testing.T) {
 		want string
 	}{
 		{rpctypes.ErrGRPCUserEmpty, "pass --user"},
+		{rpctypes.ErrGRPCUserNotFound, "common name is no user"},
 		{rpctypes.ErrGRPCPermissionDenied, "the user needs the root role"},
 		{fmt.Errorf("failed to read the source: %w", rpctypes.ErrGRPCUserEmpty), "pass --user"},
 		{status.Error(codes.FailedPrecondition, "failed to reach the source: http://a: etcdserver: user name is empty"), ""},

@@ -156,7 +156,8 @@ func classify(err error) error {
 	switch code := status.Code(err); {
 	case code == codes.Unimplemented:
 		return refusal{errors.New("it is not the client URL of a Braid member")}
-	case code == codes.PermissionDenied, text == rpctypes.ErrUserEmpty.Error(), text == rpctypes.ErrAuthFailed.Error():
+	case code == codes.PermissionDenied, text == rpctypes.ErrUserEmpty.Error(), text == rpctypes.ErrUserNotFound.Error(),
+		text == rpctypes.ErrAuthFailed.Error():
 		return refusal{fmt.Errorf("%s; --join-user or --join-cert must name a user with the root role", text)}
 	case endpoint.Misconfigured(err):
 		return refusal{fmt.Errorf("%s; check the scheme of --join, and --join-cacert and --join-cert", text)}
