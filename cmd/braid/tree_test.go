@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"braid/cmd/internal/tools/cluster"
 	"braid/cmd/internal/tools/freeport"
 )
 
@@ -30,6 +31,9 @@ var withoutResult = map[string]string{
 }
 
 const smallLoad = " --clients=2 --conns=1 --count=4"
+
+// replaceExample runs after its node has been killed.
+const replaceExample = "store replace n3 --no-wait"
 
 // examples run in order on a local cluster, and each other command needs one. A leading "+" also runs it for its
 // table, and "?" allows the doctor's exit statuses. $NAME is a variable that TestCommandTree sets.
@@ -55,6 +59,7 @@ var examples = []string{
 	"store drain n4",
 	"+ store list",
 	"cluster remove n4",
+	"store remove n4",
 	"+ scheduler resume",
 	"+? doctor",
 	"+ limit set /a/*/ --size=1GiB",
@@ -83,6 +88,7 @@ var examples = []string{
 	"backup saved",
 	"+ backup saved --verify",
 	"restore saved",
+	replaceExample,
 	"+ cluster stop",
 	"+ debug verify --data-dir=$DATA",
 	"+ recover --data-dir=$DATA --dry-run",
@@ -173,6 +179,9 @@ func TestCommandTree(t *testing.T) {
 			}
 			return stdout
 		}
+		if example == replaceExample {
+			killLocalNode(t, "n3")
+		}
 		checkJSON(t, line, run("json", ""))
 		if strings.Contains(marks, "+") {
 			checkTable(t, line, run("fields", "")) // one of etcdctl's own formats
@@ -185,6 +194,33 @@ func TestCommandTree(t *testing.T) {
 	t.Setenv("ETCDCTL_WRITE_OUT", "json")
 	_, stdout, _ := runLine("backup saved --verify -o table")
 	checkTable(t, "a flag against the variable", stdout)
+}
+
+// killLocalNode returns once the cluster shows the node as down.
+func killLocalNode(t *testing.T, name string) {
+	s, err := cluster.Load(cluster.DefaultDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range s.Status(t.Context(), cluster.DefaultDir).Nodes {
+		if n.Name != name || n.PID == 0 {
+			continue
+		}
+		p, err := os.FindProcess(n.PID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := p.Kill(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	down := regexp.MustCompile(name + `\s+voter\s+false`)
+	if err := until(t.Context(), func() (bool, error) {
+		_, stdout, _ := runLine("store list -o table")
+		return down.MatchString(stdout), nil
+	}); err != nil {
+		t.Fatal(err)
+	}
 }
 
 func checkHelp(t *testing.T, path string, cmd *cobra.Command) {

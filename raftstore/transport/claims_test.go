@@ -48,7 +48,10 @@ func TestSentRequestsDoNotCountAsTraffic(t *testing.T) {
 		tr.HandleCall(write, func(_ context.Context, _ raftid.StoreID, _ []byte, reply func([]byte, error)) { reply(nil, nil) })
 	})
 	from, to := nodes[0], nodes[1]
-	eventually(t, "a call", func() bool { _, err := from.Call(t.Context(), to.cfg.Self, write, make([]byte, size)); return err == nil })
+	eventually(t, "a call", func() bool {
+		_, err := from.Call(t.Context(), to.cfg.Self, write, make([]byte, size))
+		return err == nil
+	})
 	if sent, received := from.Paths()[to.cfg.Self].SentBytes, to.Paths()[from.cfg.Self].ReceivedBytes; sent >= size || received < size {
 		t.Errorf("%d bytes count as sent and %d as received", sent, received)
 	}

@@ -43,7 +43,7 @@ type path struct {
 
 	mu         sync.Mutex
 	samples    []time.Duration // oldest first
-	shortest   time.Duration   // of all samples, also on earlier connections
+	shortest   time.Duration   // of all round trips, also on earlier connections
 	surprising int             // consecutive samples
 	doubted    time.Time       // since when a response is awaited, for Blocked or after a stream has ended; or zero
 	// unansweredLinks have passed their handshake since a link last had a response, the newest at linkOpened.
@@ -63,9 +63,6 @@ func (w *path) observe(took time.Duration) (surprising int) {
 		w.samples = slices.Delete(w.samples, 0, 1)
 	}
 	w.samples = append(w.samples, took)
-	if w.shortest == 0 || took < w.shortest {
-		w.shortest = took
-	}
 	return w.surprising
 }
 
@@ -80,6 +77,14 @@ func (w *path) roundTrip() (estimate time.Duration) {
 		estimate = max(estimate, time.Since(w.doubted))
 	}
 	return estimate
+}
+
+func (w *path) noteShortest(took time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.shortest == 0 || took < w.shortest {
+		w.shortest = took
+	}
 }
 
 func (w *path) shortestRoundTrip() time.Duration {
@@ -130,6 +135,7 @@ func (w *path) linkAnswered() {
 // measured takes the round trip of a ping. A change on one path has the others measured too. Idle ones would otherwise
 // keep their old estimates for many seconds, and a delay of the whole network would seem to be the leader's alone.
 func (p *peer) measured(took time.Duration) {
+	p.path.noteShortest(took) // even while busy: the first ping may be the only one that meets no queue
 	if p.t.routes.eitherBusy(p.id) {
 		return // it says more about a processor than about the path
 	}

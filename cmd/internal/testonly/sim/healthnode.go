@@ -54,6 +54,9 @@ func (h *healthRun) wallClock() time.Time { return time.Unix(0, 0).Add(h.w.now) 
 func (h *healthRun) started(s *store) {
 	n := &h.nodes[s.i]
 	*n = healthNode{h: h, s: s, history: n.history.Start(h.wallClock()), origin: h.w.now, traffic: h.net.traffic}
+	for to := range storesMax { // a connection begins with a ping, before any data can queue on it
+		n.shortest[to] = time.Millisecond + 2*h.net.distance(s.i, to)
+	}
 	n.catchUp.TargetFor = targetFor
 	cfg := standing.Config{Rest: placement.DefaultPolicy().Rest, ElectionTimeout: electionTimeout, Mutants: h.w.mut.raft.Standing}
 	n.judge = standing.NewJudge(cfg, n.history, h.wallClock())
@@ -186,9 +189,7 @@ func (n *healthNode) sample() {
 		sent := h.net.traffic.sent[self][o.i] - n.traffic.sent[self][o.i]
 		received := h.net.traffic.received[self][o.i] - n.traffic.received[self][o.i]
 		roundTrip := h.net.roundTrip(self, o.i)
-		if n.shortest[o.i] == 0 || roundTrip > 0 && roundTrip < n.shortest[o.i] {
-			n.shortest[o.i] = roundTrip
-		}
+		n.shortest[o.i] = min(n.shortest[o.i], roundTrip)
 		facts.Peers = append(facts.Peers, standing.Peer{
 			Store: o.id, Alive: n.s.alive(o.id), ElectionTimeout: electionTimeout, RoundTrip: roundTrip, Shortest: n.shortest[o.i],
 			Rate:  float64(max(sent, received)) / standing.SampleInterval.Seconds(),

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"go.uber.org/zap"
 
@@ -19,8 +20,10 @@ import (
 // ReplaceStore adds a member in place of a dead one, and starts the removal of that (N13). It returns the new member.
 func (s *Service) ReplaceStore(ctx context.Context, old raftid.StoreID, peerURLs []string) (pdpb.Member, error) {
 	var newcomer pdpb.Member
+	// Once is enough, and a leader may wait an election timeout for the silent replica.
+	reports := sync.OnceValue(func() []pdpb.GroupReport { return s.allReports(ctx, groupsOn(s.cfg.Oracle.Directory(), old)) })
 	err := s.drive(ctx, func(v placement.View) (*pdpb.Command, error) {
-		id, cmd, err := placement.NextReplacementCommand(v, old, peerURLs, s.allReports(ctx, v.Directory))
+		id, cmd, err := placement.NextReplacementCommand(v, old, peerURLs, reports())
 		if newcomer, _ = v.Directory.Cluster.Member(id); cmd == nil {
 			return nil, err
 		}
