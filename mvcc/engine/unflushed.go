@@ -51,7 +51,8 @@ func (u *unflushed) note(b *pebble.Batch, size int64) error {
 		if key[0] != spaceUser {
 			continue
 		}
-		if skip -= int64(len(key) + len(value)); skip <= 0 {
+		skip -= int64(len(key) + len(value))
+		if skip <= 0 {
 			key = bytes.Clone(key)
 		}
 		for ; skip <= 0; skip += u.stride {

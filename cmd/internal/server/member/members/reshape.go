@@ -24,7 +24,8 @@ func (s *Service) ReplaceStore(ctx context.Context, old raftid.StoreID, peerURLs
 	reports := sync.OnceValue(func() []pdpb.GroupReport { return s.allReports(ctx, groupsOn(s.cfg.Oracle.Directory(), old)) })
 	err := s.drive(ctx, func(v placement.View) (*pdpb.Command, error) {
 		id, cmd, err := placement.NextReplacementCommand(v, old, peerURLs, reports())
-		if newcomer, _ = v.Directory.Cluster.Member(id); cmd == nil {
+		newcomer, _ = v.Directory.Cluster.Member(id)
+		if cmd == nil {
 			return nil, err
 		}
 		// etcd's strict checks would count both members as missing. The number of running voters does not change.
