@@ -182,7 +182,11 @@ func TestCommandTree(t *testing.T) {
 		if example == replaceExample {
 			killLocalNode(t, "n3")
 		}
-		checkJSON(t, line, run("json", ""))
+		stdout := run("json", "")
+		checkJSON(t, line, stdout)
+		if example == replaceExample {
+			abandonReplacement(t, stdout)
+		}
 		if strings.Contains(marks, "+") {
 			checkTable(t, line, run("fields", "")) // one of etcdctl's own formats
 		}
@@ -220,6 +224,17 @@ func killLocalNode(t *testing.T, name string) {
 		return down.MatchString(stdout), nil
 	}); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// abandonReplacement removes the new member, which has no name to show in later results.
+func abandonReplacement(t *testing.T, result string) {
+	var r struct{ Store memberJSON }
+	if err := json.Unmarshal([]byte(result), &r); err != nil {
+		t.Fatal(err)
+	}
+	if status, _, stderr := runLine("store remove " + r.Store.Hex); status != exitOK {
+		t.Fatal(stderr)
 	}
 }
 
@@ -302,7 +317,8 @@ func checkIDs(t *testing.T, line string, value any) {
 				if err != nil || n <= 1<<53 {
 					continue
 				}
-				if i >= len(hex) || hex[i] != fmt.Sprintf("%x", n) || key != "clusterID" && (i >= len(names) || names[i] == nil || names[i] == "") {
+				named := key != "clusterID" && value["state"] != "unstarted"
+				if i >= len(hex) || hex[i] != fmt.Sprintf("%x", n) || named && (i >= len(names) || names[i] == nil || names[i] == "") {
 					t.Errorf("%s: %s is %d, with the hexadecimal ids %v and the names %v", line, key, n, hex, names)
 				}
 			}
