@@ -203,6 +203,7 @@ func (s *store) prepareCalls() *caller {
 	s.load(2*folders, func(ctx context.Context, c *clientv3.Client, i int) error {
 		return tc.ErrOf(c.Put(ctx, key(i*7919%(2*folders)), value(i, 100)))
 	})
+	s.T.Logf("%+v", s.Stores().Stores)
 	// Regions record their writes' order for a while. Whatever goes on for longer counts as work of the idle cluster.
 	for range settleRounds {
 		c.idle, c.idleFor = s.count(func() { tc.Must(s.T, proc.Wait(s.T.Context(), time.Duration(scaled(5))*time.Second)) })
@@ -210,6 +211,6 @@ func (s *store) prepareCalls() *caller {
 			break
 		}
 	}
-	s.T.Logf("idle for %v: %+v; %+v", c.idleFor, c.idle, s.Stores().Stores)
+	s.T.Logf("idle for %v: %+v", c.idleFor, c.idle)
 	return c
 }
