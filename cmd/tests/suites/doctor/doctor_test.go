@@ -156,10 +156,14 @@ func TestDoctorZones(t *testing.T) {
 		return nil
 	})
 	tc.Must(t, c.Nodes[1].Kill())
-	findings := c.expect("node-down@n2 no-spare-voter zone-risk") // its zone is remembered
-	if !strings.Contains(findings[1].Summary, "repair begins within ") {
-		t.Errorf("got %+v", findings[1])
-	}
+	// If n2 has led PD, the time is unknown until another member does.
+	bounds.Eventually(t, "the time of the repair", func(context.Context) error {
+		f := c.expect("node-down@n2 no-spare-voter zone-risk")[1] // its zone is remembered
+		if !strings.Contains(f.Summary, "repair begins within ") {
+			return fmt.Errorf("got %+v", f)
+		}
+		return nil
+	})
 }
 
 func TestDoctorWithAuthAndNoQuorum(t *testing.T) {
