@@ -266,11 +266,8 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.awaitLeaders(ctx); err != nil {
 		return err
 	}
-	if err := n.awaitRaise(ctx); err != nil {
+	if err := n.finishRestore(ctx); err != nil {
 		return err
-	}
-	if err := datadir.ForgetShares(n.cfg.DataDir, n.restored); err != nil {
-		n.log.Warn("failed to update restored.json; release 0.8 will refuse this data directory", zap.Error(err))
 	}
 	if err := n.repair.StartChecks(ctx); err != nil {
 		return err

@@ -32,7 +32,8 @@ func (n *Node) openRestored(ctx context.Context) (err error) {
 	if err := n.importEtcd(ctx); err != nil {
 		return err
 	}
-	if n.restored, err = datadir.ReadRestored(n.cfg.DataDir); err != nil {
+	n.restored, err = datadir.ReadRestored(n.cfg.DataDir)
+	if err != nil {
 		return err
 	}
 	return n.checkRestoredShare()
@@ -48,6 +49,14 @@ func (n *Node) importEtcd(ctx context.Context) error {
 		return fmt.Errorf("recording the committed order would overwrite etcd's WAL in %s", im.Dir.Member())
 	}
 	return im.Run(ctx)
+}
+
+// finishRestore runs once the cluster exists, and before the node serves.
+func (n *Node) finishRestore(ctx context.Context) error {
+	if err := datadir.ForgetShares(n.cfg.DataDir, n.restored); err != nil {
+		n.log.Warn("failed to update restored.json; release 0.8 will refuse this data directory", zap.Error(err))
+	}
+	return n.awaitRaise(ctx)
 }
 
 // awaitRaise keeps the founder of a restored single-group cluster from serving the restored revision.

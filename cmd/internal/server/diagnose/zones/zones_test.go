@@ -102,6 +102,9 @@ func TestTracker(t *testing.T) {
 		families, err := registry.Gather()
 		got := ""
 		for _, f := range families {
+			if f.GetName() != "braid_zone_vulnerable_groups" {
+				continue
+			}
 			for _, m := range f.Metric {
 				got += fmt.Sprintf("%s %s %v;", m.Label[1].GetValue(), m.Label[0].GetValue(), m.Gauge.GetValue())
 			}
