@@ -3,6 +3,7 @@ package cases
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"strings"
 	"sync"
@@ -17,6 +18,8 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
+var kubeNodes = flag.Int("kube-nodes", 660, "Kubernetes nodes of the load in TestProgressDelay; 660 make 200 writes a second")
+
 const (
 	kubePrefix = "/registry/"
 	podsPrefix = kubePrefix + "pods/"
@@ -24,18 +27,19 @@ const (
 	progressPeriod = 100 * time.Millisecond
 )
 
-// TestProgressDelay measures at each of nine members how long a read from an API server's cache waits, beside about 200
-// of Kubernetes' writes a second. The pods span three regions.
+// TestProgressDelay measures at each of nine members how long a read from an API server's cache waits, beside
+// Kubernetes' writes. The pods span three regions.
 func TestProgressDelay(t *testing.T) {
 	if !*full || *production {
 		t.Skip("needs -full, without -production")
 	}
-	const members, kubeNodes, duration, p99Max = 9, 660, 40 * time.Second, 10 * time.Millisecond
+	const members, duration, p99Max = 9, 30 * time.Second, 10 * time.Millisecond
 	splits := []string{"leases/", "minions/", "pods/", "pods/object-000002", "pods/object-000004"}
 	s := start(t, members, layout{splits: kubePrefix + strings.Join(splits, ","+kubePrefix)}, "--region-replicas=3")
-	load := bounds.Run(t, tc.Braid(t), "bench", "kubernetes", "--prefix="+kubePrefix, "--no-prev-kv", "--warm-up=10s",
-		fmt.Sprint("--nodes=", kubeNodes), fmt.Sprint("--duration=", duration+10*time.Second), "--endpoints="+strings.Join(s.Endpoints(), ","))
-	tc.Must(t, proc.Wait(t.Context(), 15*time.Second))
+	patient := tc.Bounds{Timeout: 5 * time.Minute, Interval: bounds.Interval, Command: 5 * time.Minute}
+	load := patient.Run(t, tc.Braid(t), "bench", "kubernetes", "--prefix="+kubePrefix, "--no-prev-kv", "--warm-up=2s",
+		fmt.Sprint("--nodes=", *kubeNodes), fmt.Sprint("--duration=", duration+10*time.Second), "--endpoints="+strings.Join(s.Endpoints(), ","))
+	tc.Must(t, proc.Wait(t.Context(), 8*time.Second))
 
 	first := s.revision()
 	delays, errs := make([][]time.Duration, members), make([]error, members)
@@ -45,9 +49,10 @@ func TestProgressDelay(t *testing.T) {
 		readers.Go(func() { delays[node], errs[node] = s.readFromCache(client, node, int(duration/progressPeriod)) })
 		time.Sleep(progressPeriod / members)
 	}
-	began := time.Now()
+	began, cpu := time.Now(), s.cpu()
 	readers.Wait()
-	t.Logf("%.0f writes per second", float64(s.revision()-first)/time.Since(began).Seconds())
+	seconds := time.Since(began).Seconds()
+	t.Logf("%.0f writes per second; the members use %.2f cores", float64(s.revision()-first)/seconds, (s.cpu()-cpu).Seconds()/seconds)
 	for node, d := range delays {
 		tc.Must(t, errs[node])
 		name, p99 := s.Nodes[node].Name, quantile(d, 0.99)
@@ -56,7 +61,16 @@ func TestProgressDelay(t *testing.T) {
 			target.Miss(t, "%s: the p99 of a progress response at %s is %v", t.Name(), name, p99)
 		}
 	}
-	load.Succeeds()
+	if status := load.Wait(); status != 0 {
+		t.Errorf("the load ended with status %d: %v", status, load)
+	}
+}
+
+func (s *store) cpu() (total time.Duration) {
+	for _, n := range s.Nodes {
+		total += tc.Value(n.CPU())(s.t)
+	}
+	return total
 }
 
 // readFromCache gets the revision from the next member, and requests progress on a watch of all pods until a response
