@@ -54,6 +54,7 @@ func TestSpanSizeIsTheSameBeforeAndAfterAFlush(t *testing.T) {
 	for _, randomBytes := range []int{valueBytes / 6, valueBytes} {
 		e, err := Open(Options{Dir: "db", FS: vfs.NewMem()})
 		succeeds(t, err)
+		e.pressure.growing.Store(false) // a new engine would flush a varying part of the versions by itself
 		random := rand.NewChaCha8([32]byte{})
 		for i := range keys {
 			value, mod := make([]byte, valueBytes), mvcc.Revision(i+2)
