@@ -108,11 +108,13 @@ func (s *stage) settle() {
 	var compacted float64
 	since := time.Now()
 	s.await("settling", func(ctx context.Context) error {
-		busy := s.scheduler.poll(s.c)
-		sum := s.sumMetric(ctx, "braid_mvcc_engine_compacted_bytes_total")
-		if busy || sum > compacted+compactedBytesMax {
+		if s.scheduler.poll(s.c) { // scrapes of all members would take CPU from the moves
+			since = time.Now()
+			return fmt.Errorf("the scheduler has started %d operators", s.scheduler.started)
+		}
+		if sum := s.sumMetric(ctx, "braid_mvcc_engine_compacted_bytes_total"); sum > compacted+compactedBytesMax {
 			compacted, since = sum, time.Now()
-			return fmt.Errorf("the scheduler has started %d operators, and the engines have rewritten %.0f MiB", s.scheduler.started, sum/mib)
+			return fmt.Errorf("the engines have rewritten %.0f MiB", sum/mib)
 		}
 		if left := s.sumMetric(ctx, "braid_mvcc_engine_unseparated_bytes"); left > 0 {
 			return fmt.Errorf("%.1f MiB of received tables have yet to be rewritten", left/mib)
