@@ -237,7 +237,7 @@ func (bulkHistory) GetAll(_ context.Context, lookups []watchsvc.Lookup) error {
 	return nil
 }
 
-func (bulkHistory) Events(_ context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+func (bulkHistory) Events(_ context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(*mvcc.Version) error) error {
 	all := []mvcc.Version{{Key: []byte("a"), Mod: 2, Create: 2, Version: 1}, {Key: []byte("aa"), Mod: 3, Create: 3, Version: 1}}
 	for i := range 128 {
 		all = append(all, mvcc.Version{Key: fmt.Appendf(nil, "b%03d", i), Value: bulkValue, Mod: 4, Create: 4, Version: 1})
@@ -249,7 +249,7 @@ func (bulkHistory) Events(_ context.Context, from, to mvcc.Revision, span mvcc.S
 		all = append(all, mvcc.Version{Key: fmt.Appendf(nil, "d%03d", i), Mod: mvcc.Revision(6 + i)})
 	}
 	for _, v := range all {
-		if v.Mod >= from && v.Mod <= to && span.Contains(v.Key) {
+		if v.Mod >= from && v.Mod <= to && spans[0].Contains(v.Key) {
 			if err := fn(&v); err != nil {
 				return err
 			}

@@ -28,9 +28,9 @@ import (
 // putHistory adds to a bulkHistory one put of 64 KiB to "w" at each revision.
 type putHistory struct{ bulkHistory }
 
-func (h putHistory) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
-	if !span.Contains([]byte("w")) {
-		return h.bulkHistory.Events(ctx, from, to, span, fn)
+func (h putHistory) Events(ctx context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(*mvcc.Version) error) error {
+	if !spans[0].Contains([]byte("w")) {
+		return h.bulkHistory.Events(ctx, from, to, spans, fn)
 	}
 	for rev := from; rev <= to; rev++ {
 		if err := fn(&mvcc.Version{Key: []byte("w"), Value: bulkValue, Mod: rev, Create: 1, Version: int64(rev)}); err != nil {

@@ -52,15 +52,33 @@ func (s *Stream) catchUp(ctx context.Context) error {
 			return nil
 		}
 	}
-	if far {
+	end := min(to, from+c.reach()-1)
+	var parties []party
+	if g.remote() {
+		if s.gather(members) {
+			h.mu.Unlock()
+			return nil
+		}
+		parties = s.parties(party{g, members}, end)
+	}
+	if far && parties == nil {
 		c = c.narrowed()
 	}
-	end := min(to, from+c.reach()-1)
 	h.mu.Unlock()
 
-	if s.park(g, c.hull, to) {
+	switch {
+	case s.park(g, c.hull, to):
 		return nil
+	case parties != nil:
+		return s.readTogether(ctx, parties, from, end, to)
 	}
+	return s.readAlone(ctx, c, g, end, to)
+}
+
+// awaitRead precedes a read of the history. It leaves time to writers, and reserves memory.
+func (s *Stream) awaitRead(ctx context.Context, c *catchup) error {
+	h := s.hub
+	c.bytesMax = h.streamLimit(c.bytesMax)
 	if !s.looked.IsZero() && h.o.Rest != nil {
 		if err := h.o.Rest(ctx, h.o.Now().Sub(s.looked)); err != nil {
 			return err
@@ -70,8 +88,20 @@ func (s *Stream) catchUp(ctx context.Context) error {
 		return err
 	}
 	c.bytesMax = h.streamLimit(c.bytesMax) // other streams have read meanwhile
-	began := h.o.Now()
-	err := h.o.History.Events(ctx, from, end, c.hull, func(v *mvcc.Version) error {
+	return nil
+}
+
+// noteLook records a read of the history, so that the next one rests if somebody writes.
+func (s *Stream) noteLook(began time.Time, written bool) {
+	s.looked = time.Time{}
+	if written {
+		s.looked = began
+	}
+}
+
+// readHistory adds the events of some spans to c, through a revision or until c is full.
+func (s *Stream) readHistory(ctx context.Context, c *catchup, spans []mvcc.Span, end mvcc.Revision) error {
+	return s.hub.o.History.Events(ctx, c.whole+1, end, spans, func(v *mvcc.Version) error {
 		if !c.add(v, func() *mvccpb.Event { return toProto(cloneVersion(v)) }) {
 			return errEnough
 		}
@@ -80,6 +110,15 @@ func (s *Stream) catchUp(ctx context.Context) error {
 		}
 		return s.admit(ctx, c)
 	})
+}
+
+// readAlone makes one step for one group, whose frontier was as given when the step was chosen.
+func (s *Stream) readAlone(ctx context.Context, c *catchup, g *group, end, frontier mvcc.Revision) error {
+	if err := s.awaitRead(ctx, c); err != nil {
+		return err
+	}
+	h, from, began := s.hub, c.whole+1, s.hub.o.Now()
+	err := s.readHistory(ctx, c, []mvcc.Span{c.hull}, end)
 	var unreachable *UnreachableError
 	switch {
 	case errors.As(err, &unreachable):
@@ -109,9 +148,7 @@ func (s *Stream) catchUp(ctx context.Context) error {
 	s.endCompacted(g)
 	c.adaptToHistory(end - from + 1)
 	s.finish(c, g, end)
-	if s.looked = (time.Time{}); g.frontier > to { // somebody writes
-		s.looked = began
-	}
+	s.noteLook(began, g.frontier > frontier)
 	return nil
 }
 
@@ -121,7 +158,7 @@ const windowSamples = 4 * windowAdvantage
 // sparseInWindow reports whether the watchers would pass over a long stretch of the window and want little of it. It
 // counts events, because a few revisions may fill the window. Called with Hub.mu held.
 func (h *Hub) sparseInWindow(c *catchup, g *group) bool {
-	if len(c.members) > separateMax || slices.ContainsFunc(g.sources, (*source).remote) {
+	if len(c.members) > separateMax || g.remote() {
 		return false
 	}
 	h.win.Lock()
@@ -171,7 +208,7 @@ func (s *Stream) readWindow(c *catchup, g *group) bool {
 
 var (
 	errEnough = errors.New("enough")
-	// errNoneBehind says that no watcher is behind, except in parked groups.
+	// errNoneBehind says that no watcher is behind, except those that are parked or gathering.
 	errNoneBehind = errors.New("no watcher is behind")
 )
 
@@ -189,9 +226,9 @@ func cloneVersion(v *mvcc.Version) *mvcc.Version {
 // mostBehind returns the group of the watcher with the lowest next. Called with Hub.mu held.
 func (s *Stream) mostBehind() *group {
 	var first *watcher
-	for g, sh := range s.shares {
+	for g, sh := range s.lagging {
 		w := sh.mostBehind()
-		if w != nil && (first == nil || byNext(w, first) < 0) && !s.hub.parked[streamGroup{s, g}] && s.probing[g] == nil {
+		if w != nil && (first == nil || byNext(w, first) < 0) && !s.isParked(g) {
 			first = w
 		}
 	}
@@ -229,7 +266,7 @@ func (s *Stream) members(g *group) (from mvcc.Revision, members []*watcher) {
 		switch {
 		case w.next > g.frontier:
 			s.goLive(w)
-		default:
+		case !w.gathering():
 			if len(members) == 0 || w.next < from {
 				from = w.next
 			}
@@ -249,7 +286,7 @@ func sortByID(list []*watcher) {
 // Hub.mu held.
 func (s *Stream) goLive(w *watcher) {
 	s.dropBehind(w)
-	w.reach, w.live = 0, true
+	w.reach, w.live, w.alone = 0, true, false
 	s.hub.settleLocked(w)
 }
 
@@ -323,17 +360,25 @@ type backlog struct {
 func newCatchup(o *Options, members []*watcher, from mvcc.Revision) *catchup {
 	c := &catchup{o: o, bytesMax: o.ScanBytes, members: members, found: map[*watcher]*backlog{}, rev: from - 1, whole: from - 1}
 	c.first = slices.MinFunc(members, byNext)
-	c.hull = members[0].span
+	c.hull = hullOf(members)
 	for _, w := range members {
 		c.wants.add(w)
-		if bytes.Compare(w.span.Start, c.hull.Start) < 0 {
-			c.hull.Start = w.span.Start
-		}
-		if compareEnd(w.span.End, c.hull.End) > 0 {
-			c.hull.End = w.span.End
-		}
 	}
 	return c
+}
+
+// hullOf returns the least span that covers those of some watchers.
+func hullOf(members []*watcher) mvcc.Span {
+	hull := members[0].span
+	for _, w := range members {
+		if bytes.Compare(w.span.Start, hull.Start) < 0 {
+			hull.Start = w.span.Start
+		}
+		if compareEnd(w.span.End, hull.End) > 0 {
+			hull.End = w.span.End
+		}
+	}
+	return hull
 }
 
 // add takes the next event in order; false when a limit is reached and it was not taken.

@@ -76,9 +76,9 @@ type Polled interface {
 
 // History is the store's state engine, and those of others for regions that are not here.
 type History interface {
-	// Events calls fn with the events of span whose revisions lie in [from, to], in order; slices
-	// are valid during the call.
-	Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(v *mvcc.Version) error) error
+	// Events calls fn with the events whose revisions lie in [from, to], in order; slices are valid during the
+	// call. The spans ascend and do not overlap.
+	Events(ctx context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(v *mvcc.Version) error) error
 	// Reachable reports whether there is a live replica for each part of a span's history up to a revision.
 	// It does not block.
 	Reachable(span mvcc.Span, to mvcc.Revision) bool
@@ -224,8 +224,9 @@ type Hub struct {
 
 	tracked map[uint64][]*source // sources that became idle, by region; guarded by mu
 
-	parked   map[streamGroup]bool // guarded by mu, like unparkAt
+	parked   map[streamGroup]bool // guarded by mu, like the next two
 	unparkAt time.Time
+	unparked uint64 // one more than how often parked was cleared
 
 	lateSince map[*Stream]time.Time // streams with watchers that are behind; guarded by mu
 	holding   map[*Stream]struct{}  // streams that may have holds; guarded by mu
@@ -317,7 +318,7 @@ func New(o Options) *Hub {
 	h := &Hub{
 		o: o.withDefaults(), groups: map[groupKey]*group{}, asking: map[*Stream]struct{}{}, lateSince: map[*Stream]time.Time{},
 		holding: map[*Stream]struct{}{}, hint: -1, wake: make(chan struct{}, 1), done: make(chan struct{}),
-		tracked: map[uint64][]*source{},
+		tracked: map[uint64][]*source{}, unparked: 1,
 	}
 	h.origin = h.o.Now()
 	h.win.m = NewMerger(h.o.WindowBytes)

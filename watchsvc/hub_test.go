@@ -16,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"braid/mvcc"
+	"braid/watchsvc/internal/keyset"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -78,12 +79,12 @@ func (r *storeRegion) complete(through mvcc.Revision) {
 	r.mu.Unlock()
 }
 
-func (s *store) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+func (s *store) Events(ctx context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(*mvcc.Version) error) error {
 	s.mu.Lock()
 	list := slices.Clone(s.events)
 	s.mu.Unlock()
 	for i := range list {
-		if v := list[i]; v.Mod >= from && v.Mod <= to && span.Contains(v.Key) {
+		if v := list[i]; v.Mod >= from && v.Mod <= to && keyset.Set(spans).Contains(v.Key) {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -537,9 +538,9 @@ type history struct {
 	look func()
 }
 
-func (h history) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+func (h history) Events(ctx context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(*mvcc.Version) error) error {
 	h.look()
-	return h.store.Events(ctx, from, to, span, fn)
+	return h.store.Events(ctx, from, to, spans, fn)
 }
 
 // TestCatchUpRests: while others write, a watcher that reads history pauses between two looks for as

@@ -87,9 +87,9 @@ func newOrderedStore(t *testing.T, regions int, o Options) *orderedStore {
 	return s
 }
 
-func (s *orderedStore) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+func (s *orderedStore) Events(ctx context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(*mvcc.Version) error) error {
 	s.reads++
-	return s.store.Events(ctx, from, to, span, func(v *mvcc.Version) error {
+	return s.store.Events(ctx, from, to, spans, func(v *mvcc.Version) error {
 		s.eventsRead++
 		return fn(v)
 	})

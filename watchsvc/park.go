@@ -24,12 +24,21 @@ func (s *Stream) park(g *group, span mvcc.Span, to mvcc.Revision) bool {
 	if !s.watchesBeyond(g) {
 		return false
 	}
+	h.parkLocked(streamGroup{s, g})
+	return true
+}
+
+func (h *Hub) parkLocked(p streamGroup) {
 	if len(h.parked) == 0 {
 		h.parked, h.unparkAt = map[streamGroup]bool{}, h.o.Now().Add(parkFor)
 		signal(h.wake)
 	}
-	h.parked[streamGroup{s, g}] = true
-	return true
+	h.parked[p] = true
+}
+
+// isParked reports whether a group must not be read now. Called with Hub.mu held.
+func (s *Stream) isParked(g *group) bool {
+	return s.hub.parked[streamGroup{s, g}] || s.probing[g] != nil
 }
 
 // watchesBeyond reports whether the stream has a watcher in another group. Called with Hub.mu held.
@@ -44,18 +53,24 @@ func (s *Stream) watchesBeyond(g *group) bool {
 
 type streamGroup struct {
 	stream *Stream
-	group  *group
+	group  *group // nil for the watchers that are gathering
 }
 
 // unpark makes streams try their parked groups again if it is time, and says whether some remain parked.
 func (h *Hub) unpark(now time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !now.Before(h.unparkAt) {
+	if len(h.parked) > 0 && !now.Before(h.unparkAt) {
 		for p := range h.parked {
+			if p.group == nil {
+				for _, sh := range p.stream.lagging {
+					sh.first = nil // it may be one that was gathering
+				}
+			}
 			signal(p.stream.ready)
 		}
 		h.parked = nil
+		h.unparked++
 	}
 	return len(h.parked) > 0
 }

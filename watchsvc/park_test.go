@@ -20,11 +20,11 @@ func (h partialHistory) Reachable(span mvcc.Span, _ mvcc.Revision) bool {
 	return h.healed.Load() || !span.Contains([]byte("a"))
 }
 
-func (h partialHistory) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
-	if !h.Reachable(span, to) {
+func (h partialHistory) Events(ctx context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(*mvcc.Version) error) error {
+	if !h.Reachable(spans[0], to) {
 		return errors.New("no replica is reachable")
 	}
-	return h.store.Events(ctx, from, to, span, fn)
+	return h.store.Events(ctx, from, to, spans, fn)
 }
 
 func TestUnreachableHistoryDelaysOnlyItsWatchers(t *testing.T) {
@@ -60,11 +60,11 @@ func TestUnreachableHistoryDelaysOnlyItsWatchers(t *testing.T) {
 // slowHistory answers every read but a brief one, like a replica behind a narrow link.
 type slowHistory struct{ *store }
 
-func (h slowHistory) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+func (h slowHistory) Events(ctx context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(*mvcc.Version) error) error {
 	if IsBrief(ctx) {
 		return errSlow
 	}
-	return h.store.Events(ctx, from, to, span, fn)
+	return h.store.Events(ctx, from, to, spans, fn)
 }
 
 var errSlow = &UnreachableError{Err: errors.New("timed out"), Probe: func(context.Context) error { return nil }}

@@ -12,7 +12,7 @@ import (
 // needs them to serve a watch from it (W6). The caller keeps the revision from being collected.
 func (h *Hub) Deletions(ctx context.Context, rev mvcc.Revision, bytesMax int) (keys [][]byte, err error) {
 	size := 0
-	err = h.o.History.Events(ctx, rev, rev, mvcc.Span{}, func(v *mvcc.Version) error {
+	err = h.o.History.Events(ctx, rev, rev, []mvcc.Span{{}}, func(v *mvcc.Version) error {
 		if !v.Tombstone() {
 			return nil
 		}

@@ -47,7 +47,7 @@ func (c *catchup) adaptToWindow() {
 
 // prefersHistory reports whether the history is cheaper than the window, and as certain to be available.
 func (c *catchup) prefersHistory(g *group) bool {
-	return c.reach() == c.o.reachMax() && !slices.ContainsFunc(g.sources, (*source).remote)
+	return c.reach() == c.o.reachMax() && !g.remote()
 }
 
 // narrowed leaves out the members that would widen the read beyond the span of the first.

@@ -13,13 +13,13 @@ type share struct {
 // byNext orders watchers by how far behind they are. A tie must not depend on chance.
 func byNext(a, b *watcher) int { return cmp.Or(cmp.Compare(a.next, b.next), cmp.Compare(a.id, b.id)) }
 
-// mostBehind returns nil if no watcher is behind.
+// mostBehind returns nil if no watcher is behind, or all that are wait for others to resume.
 func (sh *share) mostBehind() *watcher {
 	if sh.first != nil {
 		return sh.first
 	}
 	for w := range sh.late {
-		if sh.first == nil || byNext(w, sh.first) < 0 {
+		if !w.gathering() && (sh.first == nil || byNext(w, sh.first) < 0) {
 			sh.first = w
 		}
 	}
@@ -50,7 +50,7 @@ func (s *Stream) lateIn(g *group) map[*watcher]struct{} {
 
 // late yields all of the stream's watchers that are behind.
 func (s *Stream) late(yield func(*watcher) bool) {
-	for _, sh := range s.shares {
+	for _, sh := range s.lagging {
 		for w := range sh.late {
 			if !yield(w) {
 				return

@@ -86,6 +86,9 @@ type watcher struct {
 	at       int           // in the set of its span that holds it
 	member   int           // its index in group.members
 
+	readsFrom uint64 // the value of Hub.unparked from which it reads remote history, once that is decided
+	alone     bool   // a read together with other groups has failed
+
 	batch []*mvccpb.Event // of the revisions being dispatched
 }
 
@@ -106,11 +109,14 @@ type Stream struct {
 	// Guarded by Hub.mu.
 	watchers map[int64]*watcher
 	shares   map[*group]*share
+	lagging  map[*group]*share // those with watchers that are behind
 	asked    []progress
 	nextID   int64
 	highest  mvcc.Revision // of all that was queued, progress of single watchers too
 	over     bool
 	probing  map[*group]context.CancelFunc // parked until their probes end
+	// resumedAt is when a watcher last turned out to need remote history.
+	resumedAt time.Time
 
 	probes sync.WaitGroup
 
@@ -145,7 +151,7 @@ type Stream struct {
 func (h *Hub) NewStream() *Stream {
 	h.streams.Add(1)
 	return &Stream{
-		hub: h, watchers: map[int64]*watcher{}, shares: map[*group]*share{},
+		hub: h, watchers: map[int64]*watcher{}, shares: map[*group]*share{}, lagging: map[*group]*share{},
 		ready: make(chan struct{}, 1), room: make(chan struct{}, 1),
 	}
 }
@@ -427,7 +433,7 @@ func (s *Stream) addBehind(w *watcher) {
 	sh.first = nil
 	if !w.waiting {
 		w.waiting = true
-		sh.late[w] = struct{}{}
+		sh.late[w], s.lagging[w.group] = struct{}{}, sh
 		if s.behind.Add(1) == 1 {
 			s.hub.lateSince[s] = s.hub.o.Now()
 		}
@@ -442,6 +448,9 @@ func (s *Stream) dropBehind(w *watcher) {
 		sh := s.shares[w.group]
 		sh.first = nil
 		delete(sh.late, w)
+		if len(sh.late) == 0 {
+			delete(s.lagging, w.group)
+		}
 		if s.behind.Add(-1) == 0 {
 			delete(s.hub.lateSince, s)
 		}

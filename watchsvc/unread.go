@@ -61,7 +61,7 @@ func (u *Unread) Read(ctx context.Context, send func(events []*mvccpb.Event, las
 	w, h := u.watcher, u.watcher.stream.hub
 	var part []*mvccpb.Event
 	bytes := 0
-	err := h.o.History.Events(ctx, u.rev, u.rev, w.span, func(v *mvcc.Version) error {
+	err := h.o.History.Events(ctx, u.rev, u.rev, []mvcc.Span{w.span}, func(v *mvcc.Version) error {
 		if w.drops(v) {
 			return nil
 		}

@@ -49,7 +49,7 @@ func TestEventsBetweenResumes(t *testing.T) {
 	e, got := tenKeys(t, false), ""
 	for from, to := (mvcc.EventID{Rev: 2, Sub: 1}), (mvcc.EventID{Rev: 2, Sub: 9}); from != to && len(got) < 20; got += "|" {
 		var err error
-		if from, err = e.EventsBetween(t.Context(), from, to, mvcc.Span{Start: []byte("5")}, 3, func(v *mvcc.Version) error {
+		if from, err = e.EventsBetween(t.Context(), from, to, mvcc.Span{Start: []byte("5")}, nil, 3, func(v *mvcc.Version) error {
 			got += string(v.Key)
 			return nil
 		}); err != nil {

@@ -23,6 +23,8 @@ const indexPollEvery = 256
 type indexRange struct {
 	from, to   mvcc.EventID
 	recordsMax int
+	// selected, if set, says whose events are wanted. The versions of other keys are not looked up.
+	selected func(key []byte) bool
 	// summaries, if set, let the walk skip records before summarized.
 	summaries  *summary.Cache
 	summarized mvcc.EventID
@@ -87,7 +89,7 @@ func (r reader) walkIndex(ctx context.Context, x *indexRange, span mvcc.Span,
 			continue
 		}
 		key, err := indexedKey(index)
-		if err == nil && span.Contains(key) {
+		if err == nil && span.Contains(key) && (x.selected == nil || x.selected(key)) {
 			err = fn(versions, rev, sub, key)
 		}
 		if err != nil {
@@ -134,26 +136,26 @@ func (r reader) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Sp
 }
 
 // EventsBetween is Events for the positions in [from, to). It stops early after recordsMax index records, which
-// include those of other spans, and returns where it ended.
-func (r reader) EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
+// include those of other spans, and returns where it ended. selected, if not nil, narrows the span.
+func (r reader) EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, selected func(key []byte) bool, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
 	if from.Rev < 0 {
 		from = mvcc.EventID{}
 	}
-	x := &indexRange{from: from, to: to, recordsMax: recordsMax}
+	x := &indexRange{from: from, to: to, recordsMax: recordsMax, selected: selected}
 	err := r.events(ctx, x, span, fn)
 	return x.to, err
 }
 
 // EventsBetween is that of a snapshot, but a long read skips the records of other spans (W8). It may miss
 // events that are being committed, installed or removed during the call.
-func (e *Engine) EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
+func (e *Engine) EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, selected func(key []byte) bool, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
 	if span.Covers(mvcc.Span{}) {
-		return e.reader.EventsBetween(ctx, from, to, span, recordsMax, fn)
+		return e.reader.EventsBetween(ctx, from, to, span, selected, recordsMax, fn)
 	}
 	if from.Rev < 0 {
 		from = mvcc.EventID{}
 	}
-	x := &indexRange{from: from, to: to, recordsMax: recordsMax, summaries: e.summaries, summarized: to}
+	x := &indexRange{from: from, to: to, recordsMax: recordsMax, selected: selected, summaries: e.summaries, summarized: to}
 	if newest := mvcc.Revision(e.maxMod.Load()); newest < to.Rev {
 		x.summarized = mvcc.EventID{Rev: newest + 1}
 	}

@@ -13,7 +13,7 @@ import (
 // pagedRevisions reads the revisions of a span's events as watches do.
 func (s *agedStore) pagedRevisions(from, to mvcc.Revision, span mvcc.Span, recordsMax int) (revs []mvcc.Revision) {
 	for at, end := (mvcc.EventID{Rev: from}), (mvcc.EventID{Rev: to + 1}); at.Before(end); {
-		next, err := s.EventsBetween(s.t.Context(), at, end, span, recordsMax, func(v *mvcc.Version) error {
+		next, err := s.EventsBetween(s.t.Context(), at, end, span, nil, recordsMax, func(v *mvcc.Version) error {
 			revs = append(revs, v.Mod)
 			return nil
 		})

@@ -225,15 +225,15 @@ func dump(t testing.TB, r mvcc.Reader, span mvcc.Span, ats ...mvcc.Revision) str
 }
 
 type eventPager interface {
-	EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error)
+	EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, selected func(key []byte) bool, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error)
 }
 
 // dumpPages prints the events in [from, to), and where each page ends.
-func dumpPages(t testing.TB, r eventPager, from, to mvcc.EventID, span mvcc.Span, recordsMax int) string {
+func dumpPages(t testing.TB, r eventPager, from, to mvcc.EventID, span mvcc.Span, selected func(key []byte) bool, recordsMax int) string {
 	t.Helper()
 	var out []byte
 	for from != to {
-		end, err := r.EventsBetween(t.Context(), from, to, span, recordsMax, func(v *mvcc.Version) error {
+		end, err := r.EventsBetween(t.Context(), from, to, span, nil, recordsMax, func(v *mvcc.Version) error {
 			out = fmt.Appendln(out, v)
 			return nil
 		})

@@ -209,8 +209,8 @@ func (s *Store) Events(_ context.Context, from, to mvcc.Revision, span mvcc.Span
 }
 
 // EventsBetween is Events for the positions in [from, to). It stops early after recordsMax index records, which
-// include those of other spans, and returns where it ended.
-func (s *Store) EventsBetween(_ context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
+// include those of other spans, and returns where it ended. selected, if not nil, narrows the span.
+func (s *Store) EventsBetween(_ context.Context, from, to mvcc.EventID, span mvcc.Span, selected func(key []byte) bool, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
 	if span.Empty() {
 		return to, nil
 	}
@@ -223,7 +223,7 @@ func (s *Store) EventsBetween(_ context.Context, from, to mvcc.EventID, span mvc
 			return false
 		}
 		records++
-		if span.Contains(e.Key) {
+		if span.Contains(e.Key) && (selected == nil || selected(e.Key)) {
 			found = append(found, e)
 		}
 		return true

@@ -60,7 +60,7 @@ func TestCallsOfAResumedWatcherFollowTheStores(t *testing.T) {
 			tc.fault(c)
 			clear(c.calls)
 			var lookups []watchsvc.Lookup
-			if err := s.service.History.Events(t.Context(), 1, c.Current(), w.span, func(v *mvcc.Version) error {
+			if err := s.service.History.Events(t.Context(), 1, c.Current(), []mvcc.Span{w.span}, func(v *mvcc.Version) error {
 				lookups = append(lookups, watchsvc.Lookup{Key: slices.Clone(v.Key), At: v.Mod})
 				return nil
 			}); err != nil || len(lookups) != 3*len(keys) {
@@ -95,12 +95,12 @@ func TestBatchesFollowReplicasThatLeaveOrAreCompacted(t *testing.T) {
 		events++
 		return nil
 	}
-	if err := s.service.History.Events(t.Context(), 1, c.Current(), mvcc.Span{}, count); err != nil || events != 3*len(keys) {
+	if err := s.service.History.Events(t.Context(), 1, c.Current(), []mvcc.Span{{}}, count); err != nil || events != 3*len(keys) {
 		t.Fatalf("got %d events, %v", events, err)
 	}
 	compacted := c.stores[0].replicas[0]
 	compacted.Floor = 5
-	if err := s.service.History.Events(t.Context(), 1, c.Current(), mvcc.Span{}, count); !errors.Is(err, errCompacted) {
+	if err := s.service.History.Events(t.Context(), 1, c.Current(), []mvcc.Span{{}}, count); !errors.Is(err, errCompacted) {
 		t.Fatalf("got %v, want %v", err, errCompacted)
 	}
 	for _, g := range s.service.segments {

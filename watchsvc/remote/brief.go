@@ -14,9 +14,9 @@ func gaveUp(ctx context.Context, err error) bool {
 }
 
 // unreachableEvents returns an error whose probe reads up to the first event.
-func (h *History) unreachableEvents(err error, from, to mvcc.Revision, span mvcc.Span) error {
+func (h *History) unreachableEvents(err error, from, to mvcc.Revision, spans []mvcc.Span) error {
 	return &watchsvc.UnreachableError{Err: err, Probe: func(ctx context.Context) error {
-		if err := h.Events(ctx, from, to, span, func(*mvcc.Version) error { return errPageFull }); !errors.Is(err, errPageFull) {
+		if err := h.Events(ctx, from, to, spans, func(*mvcc.Version) error { return errPageFull }); !errors.Is(err, errPageFull) {
 			return err
 		}
 		return nil

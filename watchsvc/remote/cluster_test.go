@@ -70,6 +70,7 @@ func newClusterOf(stores int, cfg Config, hub watchsvc.Options) *cluster {
 		cfg.Self, cfg.Order, cfg.Engine, cfg.Network, cfg.Clock = raftid.StoreID(i+1), s, s, c, c
 		s.service = New(cfg)
 		hub.History, hub.Current = s.service.History, s.Current
+		hub.Now = func() time.Time { return time.Unix(0, 0).Add(c.now) }
 		s.hub = watchsvc.New(hub)
 		s.service.Bind(s.hub)
 		if c.stores = append(c.stores, s); i < 2 {
@@ -184,10 +185,10 @@ func (s *store) Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
 	return v, ok, nil
 }
 
-func (s *store) EventsBetween(_ context.Context, from, to mvcc.EventID, span mvcc.Span, _ int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
+func (s *store) EventsBetween(_ context.Context, from, to mvcc.EventID, span mvcc.Span, selected func([]byte) bool, _ int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
 	for _, v := range s.events(from.Rev, lastRevision(to), span) {
 		s.onRead(s)
-		if v.Mod <= s.stored[v.Key[0]] && !v.ID().Before(from) && v.ID().Before(to) {
+		if v.Mod <= s.stored[v.Key[0]] && !v.ID().Before(from) && v.ID().Before(to) && (selected == nil || selected(v.Key)) {
 			if err := fn(&v); err != nil {
 				return v.ID(), err
 			}
@@ -197,9 +198,9 @@ func (s *store) EventsBetween(_ context.Context, from, to mvcc.EventID, span mvc
 }
 
 func (s *store) fill(span mvcc.Span, through mvcc.Revision) {
-	for _, k := range []byte(keys) {
-		if span.Contains([]byte{k}) {
-			s.stored[k] = through
+	for k := range 256 {
+		if span.Contains([]byte{byte(k)}) {
+			s.stored[byte(k)] = through
 		}
 	}
 }

@@ -32,10 +32,10 @@ const pageSharesMax = 16
 
 // Events implements watchsvc.History. Each key is read from exactly one replica (W4). In a read of one
 // revision, fn may block without pinning the engine's files and memtables.
-func (h *History) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+func (h *History) Events(ctx context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(*mvcc.Version) error) error {
 	next := startOf(from) // a retry continues here
 	err := h.retry(ctx, func(losses uint64) error {
-		r := h.newHistoryRead(span, to)
+		r := h.newHistoryRead(spans, to)
 		r.buffered = from == to
 		moved := func() bool { return len(r.local) > 0 && h.table.lostKeys(losses) }
 		var stop error
@@ -56,22 +56,23 @@ func (h *History) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.
 		return err
 	})
 	if gaveUp(ctx, err) {
-		return h.unreachableEvents(err, next.Rev, to, span)
+		return h.unreachableEvents(err, next.Rev, to, spans)
 	}
 	return err
 }
 
 // Reachable implements watchsvc.History.
 func (h *History) Reachable(span mvcc.Span, to mvcc.Revision) bool {
-	return !slices.ContainsFunc(h.newHistoryRead(span, to).remote, func(rt route) bool {
+	return !slices.ContainsFunc(h.newHistoryRead([]mvcc.Span{span}, to).remote, func(rt route) bool {
 		return h.cfg.pick(rt.region, rt.first, 0) == 0
 	})
 }
 
-// historyRead is one attempt to read a span's history, with fixed routes.
+// historyRead is one attempt to read the history of some spans, with fixed routes.
 type historyRead struct {
 	history  *History
-	span     mvcc.Span
+	hull     mvcc.Span
+	gaps     bool    // the hull has keys that are not read
 	local    []route // by start key
 	remote   []route
 	parts    []remoteHistory // divide remote
@@ -86,20 +87,28 @@ type remoteHistory struct {
 	end     mvcc.EventID // fetched up to here
 }
 
-func (h *History) newHistoryRead(span mvcc.Span, to mvcc.Revision) *historyRead {
-	r := &historyRead{history: h, span: span}
-	for rest := span; !rest.Empty(); {
-		rt := h.table.route(rest.Start, to)
-		if rt.span = rt.span.Intersect(rest); rt.local != nil {
+func (h *History) newHistoryRead(spans []mvcc.Span, to mvcc.Revision) *historyRead {
+	r := &historyRead{history: h, hull: mvcc.Span{Start: spans[0].Start, End: spans[len(spans)-1].End}, gaps: len(spans) > 1}
+	for _, span := range spans {
+		r.addRoutes(span, to)
+	}
+	return r
+}
+
+func (r *historyRead) addRoutes(span mvcc.Span, to mvcc.Revision) {
+	for !span.Empty() {
+		rt := r.history.table.route(span.Start, to)
+		rt.span = rt.span.Intersect(span)
+		if rt.local != nil {
 			r.local = append(r.local, rt)
 		} else {
 			r.remote = append(r.remote, rt)
 		}
-		if rest.Start = rt.span.End; rest.Start == nil {
-			break
+		if rt.span.End == nil {
+			return
 		}
+		span.Start = rt.span.End
 	}
-	return r
 }
 
 // run proceeds in rounds. Each ends where the shortest remote page does.
@@ -154,13 +163,13 @@ func (r *historyRead) fetch(ctx context.Context, i int, from mvcc.EventID, to mv
 // mergeLocal passes on the fetched events and the local ones of [from, to), in order. The revision
 // index is shared by the whole store, so one walk serves all local routes.
 func (r *historyRead) mergeLocal(ctx context.Context, from, to mvcc.EventID, fetched []*mvcc.Version, fn func(*mvcc.Version) error) (err error) {
-	unfiltered := len(r.remote) == 0 || r.history.cfg.Mutants.UnownedHistory
-	if len(r.local) > 0 || unfiltered {
-		err = r.readLocal(ctx, from, to, func(v *mvcc.Version) error {
-			// The engine may hold keys that are read remotely: a replica is arriving or leaving.
-			if !unfiltered && !r.isLocal(v.Key) {
-				return nil
-			}
+	// The engine may hold keys that are read remotely: a replica is arriving or leaving.
+	selected := r.isLocal
+	if len(r.remote) == 0 && !r.gaps || r.history.cfg.Mutants.UnownedHistory {
+		selected = nil
+	}
+	if len(r.local) > 0 || selected == nil {
+		err = r.readLocal(ctx, from, to, selected, func(v *mvcc.Version) error {
 			for ; len(fetched) > 0 && byPosition(fetched[0], v) < 0; fetched = fetched[1:] {
 				if err := fn(fetched[0]); err != nil {
 					return err

@@ -28,10 +28,8 @@ func lastRevision(end mvcc.EventID) mvcc.Revision {
 // readPage copies about budget bytes of the events in [from, to), and returns where it stopped. selected, if not nil,
 // narrows the span.
 func readPage(ctx context.Context, engine Engine, from, to mvcc.EventID, span mvcc.Span, selected func(key []byte) bool, budget int) (events []mvcc.Version, end mvcc.EventID, err error) {
-	reached, err := engine.EventsBetween(ctx, from, to, span, pageRecords, func(v *mvcc.Version) error {
+	reached, err := engine.EventsBetween(ctx, from, to, span, selected, pageRecords, func(v *mvcc.Version) error {
 		switch n := len(events); {
-		case selected != nil && !selected(v.Key):
-			return nil
 		case budget > 0 || n == 0:
 		case events[n-1].Mod != v.Mod:
 			end = startOf(v.Mod)
@@ -52,14 +50,14 @@ func readPage(ctx context.Context, engine Engine, from, to mvcc.EventID, span mv
 }
 
 // readLocal reads the engine's events in [from, to).
-func (r *historyRead) readLocal(ctx context.Context, from, to mvcc.EventID, fn func(*mvcc.Version) error) error {
+func (r *historyRead) readLocal(ctx context.Context, from, to mvcc.EventID, selected func(key []byte) bool, fn func(*mvcc.Version) error) error {
 	cfg := r.history.cfg
 	if !r.buffered {
-		_, err := cfg.Engine.EventsBetween(ctx, from, to, r.span, math.MaxInt, fn)
+		_, err := cfg.Engine.EventsBetween(ctx, from, to, r.hull, selected, math.MaxInt, fn)
 		return err
 	}
 	for from.Before(to) {
-		events, end, err := readPage(ctx, cfg.Engine, from, to, r.span, nil, cfg.PageBytes)
+		events, end, err := readPage(ctx, cfg.Engine, from, to, r.hull, selected, cfg.PageBytes)
 		for i := 0; i < len(events) && err == nil; i++ {
 			err = fn(&events[i])
 		}

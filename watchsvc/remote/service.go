@@ -71,8 +71,8 @@ type Clock interface {
 type Engine interface {
 	Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error)
 	// EventsBetween reads the events in [from, to). It stops early after recordsMax index records, which include
-	// those of other spans, and returns where.
-	EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error)
+	// those of other spans, and returns where. selected, if not nil, narrows the span.
+	EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, selected func(key []byte) bool, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error)
 }
 
 // Config configures a Service.

@@ -128,14 +128,14 @@ func (e watchEnv) Call(ctx context.Context, to raftid.StoreID, method uint8, pay
 }
 
 // EventsBetween lowers a page's limit of index records in the scenarios with small pages, so that some pages are empty.
-func (e watchEnv) EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
+func (e watchEnv) EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, selected func(key []byte) bool, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
 	if e.s.w.aim.bulk && recordsMax < math.MaxInt {
 		recordsMax = 8
 	}
 	e.s.w.stats.Histories++
 	e.interleave()
 	defer e.interleave()
-	return e.s.engine.EventsBetween(ctx, from, to, span, recordsMax, fn)
+	return e.s.engine.EventsBetween(ctx, from, to, span, selected, recordsMax, fn)
 }
 
 func (e watchEnv) Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
