@@ -165,6 +165,8 @@ type Config struct {
 	SnapshotSpace func() (uint64, error)
 	// LiveBytes measures the whole cluster without its history, so that a snapshot that cannot fit writes nothing. Optional.
 	LiveBytes func(context.Context) (int64, error)
+	// StoredBytes is a cheap upper bound of LiveBytes, if one is known. Optional.
+	StoredBytes func(context.Context) (bytes int64, known bool)
 	// DataLost ends when the member's files have been deleted. It then serves only what saves its data. Optional.
 	DataLost context.Context
 

@@ -157,6 +157,12 @@ func (m *maintenanceServer) checkSpace(ctx context.Context, file *dbfile.Writer,
 	if m.s.cfg.LiveBytes == nil {
 		return nil
 	}
+	if m.s.cfg.StoredBytes != nil {
+		bound, known := m.s.cfg.StoredBytes(ctx)
+		if known && file.CheckSpace(bound) == nil {
+			return nil // measuring takes a read of every region
+		}
+	}
 	bytes, err := m.s.cfg.LiveBytes(ctx)
 	if err != nil {
 		log.Warn("failed to estimate the size of a database snapshot", zap.Error(err))

@@ -227,16 +227,20 @@ func TestSnapshotWithoutSpace(t *testing.T) {
 
 func TestSnapshotThatCannotFitReadsNothing(t *testing.T) {
 	for _, c := range []struct {
-		bytes   int64
-		failure error
-		refusal string
+		bytes, stored int64 // stored is unknown if 0
+		failure       error
+		refusal       string
 	}{
+		{bytes: 3 << 30, stored: 9 << 30, refusal: "needs at least 6144 MiB"},
+		{bytes: 300 << 20, stored: 9 << 30},
+		{bytes: 3 << 30, stored: 300 << 20}, // passes only if the keys are not measured
 		{bytes: 3 << 30, refusal: `needs at least 6144 MiB and may use 768 MiB, because the rest of the free space is reserved; use "braid backup"`},
 		{bytes: 300 << 20},
 		{bytes: 3 << 30, failure: errors.New("unknown")},
 	} {
 		f, dir := startSnapshots(t, func() (uint64, error) { return 1 << 30, nil }, func(cfg *gateway.Config) {
 			cfg.LiveBytes = func(context.Context) (int64, error) { return c.bytes, c.failure }
+			cfg.StoredBytes = func(context.Context) (int64, bool) { return c.stored, c.stored > 0 }
 		})
 		before, _ := f.store.Reads()
 		_, err := f.save(t)

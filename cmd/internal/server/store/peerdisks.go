@@ -87,3 +87,14 @@ func (d *Disk) OfMembers(ctx context.Context, timeout time.Duration) map[raftid.
 	disks, _ := diskStatusCall.CallAll(ctx, d.cfg.Peers, d.cfg.Peers.LiveMembers(), nil)
 	return disks
 }
+
+// StoredByAll returns the logical size of all replicas on the members that are up, if they all respond.
+func (d *Disk) StoredByAll(ctx context.Context) (bytes int64, known bool) {
+	ctx, cancel := context.WithTimeout(ctx, peerDisksEvery)
+	defer cancel()
+	disks, failures := diskStatusCall.CallAll(ctx, d.cfg.Peers, d.cfg.Peers.LiveMembers(), nil)
+	for _, disk := range disks {
+		bytes += int64(disk.LogicalBytes)
+	}
+	return bytes, len(disks) > 0 && len(failures) == 0
+}
