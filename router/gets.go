@@ -23,8 +23,7 @@ const (
 	// sharedBytes ends a response. It is what two gets may use without being charged, and takes about as long to copy
 	// as a get takes to serve.
 	sharedBytes = 2 * budget.SmallBytes
-	// soloGetsMax bounds the gets that read alone between two attempts to share. An attempt that fails then delays at
-	// most 3% of the gets.
+	// soloGetsMax bounds the gets that read alone between two attempts to share.
 	soloGetsMax = 32 * sharedGetsMax
 	// getLanes is more than the number of regions over which gets can be spread and still meet.
 	getLanes = 256
@@ -74,6 +73,8 @@ type getLane struct {
 	open *getBatch
 	// solo gets read alone before the next batch opens. pause is what solo was last set to, and decays.
 	solo, pause int
+	// spared is how many gets fewer than sharedGetsMax a batch takes, since responses have ended early.
+	spared int
 }
 
 // join adds a get to the open batch, or opens one with it.
@@ -82,7 +83,7 @@ func (l *getLane) join(g *batchedGet, anyView bool) (b *getBatch, first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b = l.open
-	if b != nil && b.region == region && (b.view == v || anyView) && len(b.gets) < sharedGetsMax {
+	if b != nil && b.region == region && (b.view == v || anyView) && len(b.gets) < sharedGetsMax-l.spared {
 		if b.done == nil {
 			b.done = make(chan struct{})
 		}
@@ -113,17 +114,21 @@ func (l *getLane) seal(b *getBatch) {
 	}
 }
 
-// record takes the outcome of a batch. The pause grows while more than about three in ten fail to serve several gets:
-// because gets are few, values are large, the disk is slow or the region is unavailable.
-func (l *getLane) record(shared bool) {
+// record takes the outcome of a batch. A response that ends early, at a slow read or a large value, halves the next
+// batches, and each whole one adds a get again. Sharing pauses while more than about three batches in ten fail and cannot
+// be halved: because gets are few, every read is slow or large, or the region is unavailable.
+func (l *getLane) record(gets, served int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if shared {
-		l.pause = l.pause * 3 / 4
-		return
+	switch {
+	case served == gets:
+		l.pause, l.spared = l.pause*3/4, max(l.spared-1, 0)
+	case served > 0 && gets > 2:
+		l.spared = max(l.spared, sharedGetsMax-(gets+1)/2)
+	default:
+		l.pause = min(2*l.pause+1, soloGetsMax)
+		l.solo = l.pause
 	}
-	l.pause = min(2*l.pause+1, soloGetsMax)
-	l.solo = l.pause
 }
 
 // getReader reads single keys for a Router.
@@ -165,12 +170,12 @@ func (r *getReader) lead(ctx context.Context, d *pdpb.Descriptor, lane *getLane,
 	r.opts.GetScheduler.Gather(ctx)
 	lane.seal(b)
 	if len(b.gets) == 1 {
-		lane.record(false)
+		lane.record(1, 0)
 		return
 	}
 	defer close(b.done)
 	served := r.readBatch(ctx, d, b)
-	lane.record(served == len(b.gets))
+	lane.record(len(b.gets), served)
 	if r.opts.OnSharedRead != nil {
 		r.opts.OnSharedRead(served)
 	}

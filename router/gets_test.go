@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -32,6 +33,8 @@ type getFixture struct {
 	router *router.Router
 	// before, if set, runs at the start of each read, and may fail it.
 	before func(context.Context, *regionpb.ReadRequest) error
+	// slow, if set, says which keys wait so long for the disk that a shared read ends with them.
+	slow func(key []byte) bool
 
 	mu      sync.Mutex
 	shared  [][]string // the keys of each shared read
@@ -73,7 +76,21 @@ func (f *getFixture) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.
 			return nil, err
 		}
 	}
-	return f.Store.Read(ctx, d, req)
+	if f.slow == nil || !req.Gets {
+		return f.Store.Read(ctx, d, req)
+	}
+	read := 1 + slices.IndexFunc(req.Keys, f.slow)
+	if read == 0 || read == len(req.Keys) {
+		return f.Store.Read(ctx, d, req)
+	}
+	part := *req
+	part.Keys = req.Keys[:read]
+	resp, err := f.Store.Read(ctx, d, &part)
+	if err != nil {
+		return nil, err
+	}
+	resp.More, resp.Resume = true, req.Keys[read]
+	return resp, nil
 }
 
 func (f *getFixture) record(req *regionpb.ReadRequest) {
@@ -416,6 +433,37 @@ func TestSharingPausesWhileItFails(t *testing.T) {
 				}
 				if f.served < gets*3/4 {
 					t.Errorf("afterwards, %d of %d gets shared a read", f.served, gets)
+				}
+			})
+		})
+	}
+}
+
+func TestSlowReadsDoNotEndSharing(t *testing.T) {
+	const settling, bursts, burstGets = 16, 64, 64
+	for _, c := range []struct {
+		slowEvery          int
+		sharedMin, lateMax float64 // parts of the gets; a late one has waited for a batch that did not serve it
+	}{{50, 0.8, 0.15}, {10, 0.6, 0.3}, {1, 0, 0.04}} {
+		t.Run(fmt.Sprint("one in ", c.slowEvery), func(t *testing.T) {
+			withGetFixture(t, func(t *testing.T, f *getFixture) {
+				random, slow := rand.New(rand.NewPCG(1, 2)), map[string]bool{}
+				f.slow = func(key []byte) bool { return slow[string(key)] }
+				for burst := range settling + bursts {
+					if burst == settling {
+						f.shared, f.served = nil, 0
+					}
+					keys := make([]string, burstGets)
+					for i := range keys {
+						keys[i] = fmt.Sprint("a", i)
+						slow[keys[i]] = random.IntN(c.slowEvery) == 0
+					}
+					f.burst(keys...)
+				}
+				batched := len(slices.Concat(f.shared...))
+				shared, late := float64(f.served)/(bursts*burstGets), float64(batched-f.served)/(bursts*burstGets)
+				if shared < c.sharedMin || late > c.lateMax {
+					t.Errorf("%.2f of the gets shared a read, and %.2f waited in vain", shared, late)
 				}
 			})
 		})
