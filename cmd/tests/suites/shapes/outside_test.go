@@ -17,7 +17,6 @@ import (
 
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/scrape"
-	"braid/cmd/tests/target"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -27,7 +26,6 @@ const (
 	// folders have two keys each, and regions divide them evenly.
 	folders      = 5000
 	settleRounds = 18
-	attempts     = 3
 	roundTrip    = 2 * time.Millisecond
 )
 
@@ -101,14 +99,14 @@ func startDistant(t *testing.T, members, regions int) *store {
 
 // counters are totals of a cluster.
 type counters struct {
-	requests, records float64 // sent by the entry member, and written to the logs of all
+	requests, entries float64 // sent by the entry member, and appended to the logs of all
 	cpu               time.Duration
 }
 
-func (s *store) messagesAndRecords() (c counters) {
+func (s *store) messagesAndEntries() (c counters) {
 	for _, n := range s.Nodes {
 		page := tc.Value(scrape.Parse(tc.Value(tc.Fetch(bounds.Context(s.T), nil, n.ClientURL()+"/metrics"))(s.T)))(s.T)
-		c.records += tc.Value(page.Value("braid_raftstore_wal_records_total"))(s.T)
+		c.entries += tc.Value(page.Value("braid_raftstore_wal_entries_total"))(s.T)
 		if n == s.entries[0] {
 			c.requests = tc.Value(page.Value(`braid_raftstore_transport_sent_messages_total{kind="request"}`))(s.T)
 		}
@@ -118,18 +116,18 @@ func (s *store) messagesAndRecords() (c counters) {
 
 // count returns what the cluster did while do ran.
 func (s *store) count(do func()) (used counters, elapsed time.Duration) {
-	before := s.messagesAndRecords()
+	before := s.messagesAndEntries()
 	cpu, began := s.CPU(), time.Now()
 	do()
 	cpu, elapsed = s.CPU()-cpu, time.Since(began)
-	after := s.messagesAndRecords()
-	return counters{after.requests - before.requests, after.records - before.records, cpu}, elapsed
+	after := s.messagesAndEntries()
+	return counters{after.requests - before.requests, after.entries - before.entries, cpu}, elapsed
 }
 
 // cost is that of one call.
 type cost struct {
 	calls             int // how many were measured
-	requests, records float64
+	requests, entries float64
 	fastest, cpu      time.Duration
 }
 
@@ -150,16 +148,10 @@ func (c *caller) measure(call call) cost {
 	defer cancel()
 	do := tc.Value(call.prepare(ctx, c))(t)
 	tc.Must(t, do()) // fills caches, and finds the leaders
-	// A flush, also a late one, makes every region record a truncation. Only what recurs in every attempt is due to the call.
-	var result cost
-	for range attempts {
-		result = c.repeat(call.name, do)
-		if call.writes || result.records < 1 {
-			return result
-		}
-	}
-	if result.calls >= 10 {
-		target.Miss(t, "%s: each read wrote %.0f records to logs", call.name, result.records)
+	result := c.repeat(call.name, do)
+	// A call that proposed anything would append an entry on each of three replicas.
+	if !call.writes && result.entries >= 1 {
+		t.Errorf("%s: each of %d reads appended %.1f entries to logs", call.name, result.calls, result.entries)
 	}
 	return result
 }
@@ -180,7 +172,7 @@ func (c *caller) repeat(name string, do func() error) cost {
 	return cost{
 		calls:    n,
 		requests: max(used.requests-idle*c.idle.requests, 0) / float64(n),
-		records:  (used.records - idle*c.idle.records) / float64(n),
+		entries:  used.entries / float64(n),
 		fastest:  fastest,
 		cpu:      max(used.cpu-time.Duration(idle*float64(c.idle.cpu)), 0) / time.Duration(n),
 	}
@@ -207,7 +199,7 @@ func (s *store) prepareCalls() *caller {
 	// Regions record their writes' order for a while. Whatever goes on for longer counts as work of the idle cluster.
 	for range settleRounds {
 		c.idle, c.idleFor = s.count(func() { tc.Must(s.T, proc.Wait(s.T.Context(), time.Duration(scaled(5))*time.Second)) })
-		if c.idle.records == 0 {
+		if c.idle.entries == 0 {
 			break
 		}
 	}
