@@ -5,6 +5,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -34,24 +36,27 @@ func TestProgressDelay(t *testing.T) {
 		t.Skip("needs -full, without -production")
 	}
 	const members, duration, p99Max = 9, 30 * time.Second, 10 * time.Millisecond
+	dilation := dilationOf(t, tc.Braid(t))
 	splits := []string{"leases/", "minions/", "pods/", "pods/object-000002", "pods/object-000004"}
 	s := start(t, members, layout{splits: kubePrefix + strings.Join(splits, ","+kubePrefix)}, "--region-replicas=3")
-	patient := tc.Bounds{Timeout: 5 * time.Minute, Interval: bounds.Interval, Command: 5 * time.Minute}
+	patient := tc.Bounds{Timeout: 5 * time.Minute, Interval: bounds.Interval, Command: 5 * time.Minute * dilation}
 	load := patient.Run(t, tc.Braid(t), "bench", "kubernetes", "--prefix="+kubePrefix, "--no-prev-kv", "--warm-up=2s",
 		fmt.Sprint("--nodes=", *kubeNodes), fmt.Sprint("--duration=", duration+10*time.Second), "--endpoints="+strings.Join(s.Endpoints(), ","))
-	tc.Must(t, proc.Wait(t.Context(), 8*time.Second))
+	tc.Must(t, proc.Wait(t.Context(), 8*time.Second*dilation))
 
 	first := s.revision()
 	delays, errs := make([][]time.Duration, members), make([]error, members)
 	var readers sync.WaitGroup
 	for node := range members {
 		client := tc.Dial(t, clientv3.Config{Endpoints: []string{s.Nodes[node].Endpoint()}})
-		readers.Go(func() { delays[node], errs[node] = s.readFromCache(client, node, int(duration/progressPeriod)) })
-		time.Sleep(progressPeriod / members)
+		readers.Go(func() {
+			delays[node], errs[node] = s.readFromCache(client, node, int(duration/progressPeriod), dilation)
+		})
+		time.Sleep(progressPeriod * dilation / members)
 	}
 	began, cpu := time.Now(), s.cpu()
 	readers.Wait()
-	seconds := time.Since(began).Seconds()
+	seconds := (time.Since(began) / dilation).Seconds()
 	t.Logf("%.0f writes per second; the members use %.2f cores", float64(s.revision()-first)/seconds, (s.cpu()-cpu).Seconds()/seconds)
 	for node, d := range delays {
 		tc.Must(t, errs[node])
@@ -66,6 +71,15 @@ func TestProgressDelay(t *testing.T) {
 	}
 }
 
+// dilationOf returns how many times slower the clock of a binary runs. The test's own times follow that clock.
+func dilationOf(t *testing.T, bin string) time.Duration {
+	match := regexp.MustCompile(`\+dilated(\d+)`).FindStringSubmatch(bounds.Run(t, bin, "--version").Text())
+	if match == nil {
+		return 1
+	}
+	return time.Duration(tc.Value(strconv.Atoi(match[1]))(t))
+}
+
 func (s *store) cpu() (total time.Duration) {
 	for _, n := range s.Nodes {
 		total += tc.Value(n.CPU())(s.t)
@@ -75,11 +89,11 @@ func (s *store) cpu() (total time.Duration) {
 
 // readFromCache gets the revision from the next member, and requests progress on a watch of all pods until a response
 // reaches it. It returns the times from the first request to that response.
-func (s *store) readFromCache(client *clientv3.Client, node, reads int) (delays []time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Minute)
+func (s *store) readFromCache(client *clientv3.Client, node, reads int, dilation time.Duration) (delays []time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Minute*dilation)
 	defer cancel()
 	responses := client.Watch(ctx, podsPrefix, clientv3.WithPrefix())
-	tick := time.NewTicker(progressPeriod)
+	tick := time.NewTicker(progressPeriod * dilation)
 	defer tick.Stop()
 	var asked time.Time
 	var wanted int64
@@ -90,7 +104,7 @@ func (s *store) readFromCache(client *clientv3.Client, node, reads int) (delays 
 				return nil, fmt.Errorf("the watch ended: %w", errors.Join(r.Err(), ctx.Err()))
 			}
 			if wanted != 0 && r.IsProgressNotify() && r.Header.Revision >= wanted {
-				delays, wanted = append(delays, time.Since(asked)), 0
+				delays, wanted = append(delays, time.Since(asked)/dilation), 0
 			}
 		case <-tick.C:
 			if wanted == 0 {
