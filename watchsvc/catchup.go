@@ -53,23 +53,20 @@ func (s *Stream) catchUp(ctx context.Context) error {
 		}
 	}
 	end := min(to, from+c.reach()-1)
-	var parties []party
-	if g.remote() {
-		if s.gather(members) {
-			h.mu.Unlock()
-			return nil
-		}
-		parties = s.parties(party{g, members}, end)
+	if g.remote() && s.gather(members) {
+		h.mu.Unlock()
+		return nil
 	}
-	if far && parties == nil {
+	if far {
 		c = c.narrowed()
 	}
 	h.mu.Unlock()
 
-	switch {
-	case s.park(g, c.hull, to):
+	// Parking comes first because it is cheap. Thousands of groups may be parked again and again.
+	if s.park(g, c.hull, to) {
 		return nil
-	case parties != nil:
+	}
+	if parties := s.parties(party{g, members}, from, end); parties != nil {
 		return s.readTogether(ctx, parties, from, end, to)
 	}
 	return s.readAlone(ctx, c, g, end, to)

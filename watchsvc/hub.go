@@ -77,7 +77,7 @@ type Polled interface {
 // History is the store's state engine, and those of others for regions that are not here.
 type History interface {
 	// Events calls fn with the events whose revisions lie in [from, to], in order; slices are valid during the
-	// call. The spans ascend and do not overlap.
+	// call. The spans ascend and do not overlap. A read of several may fail if it would cost a call for each.
 	Events(ctx context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(v *mvcc.Version) error) error
 	// Reachable reports whether there is a live replica for each part of a span's history up to a revision.
 	// It does not block.

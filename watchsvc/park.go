@@ -63,9 +63,7 @@ func (h *Hub) unpark(now time.Time) bool {
 	if len(h.parked) > 0 && !now.Before(h.unparkAt) {
 		for p := range h.parked {
 			if p.group == nil {
-				for _, sh := range p.stream.lagging {
-					sh.first = nil // it may be one that was gathering
-				}
+				p.stream.endGathering()
 			}
 			signal(p.stream.ready)
 		}

@@ -55,7 +55,7 @@ func (c *catchup) narrowed() *catchup {
 	if len(c.members) > separateMax || c.first.span.Covers(c.hull) {
 		return c
 	}
-	members := slices.DeleteFunc(c.members, func(w *watcher) bool { return !c.first.span.Covers(w.span) })
+	members := slices.DeleteFunc(slices.Clone(c.members), func(w *watcher) bool { return !c.first.span.Covers(w.span) })
 	narrow := newCatchup(c.o, members, c.first.next)
 	narrow.bytesMax = c.bytesMax
 	return narrow

@@ -115,8 +115,7 @@ type Stream struct {
 	highest  mvcc.Revision // of all that was queued, progress of single watchers too
 	over     bool
 	probing  map[*group]context.CancelFunc // parked until their probes end
-	// resumedAt is when a watcher last turned out to need remote history.
-	resumedAt time.Time
+	resumes  resumes
 
 	probes sync.WaitGroup
 
@@ -392,6 +391,7 @@ func (s *Stream) Cancel(ctx context.Context, id int64) error {
 	}
 	s.end(w)
 	s.remove(w)
+	s.resumes.canceled()
 	s.control(Response{ID: id, Revision: current, Canceled: true, Tag: w.tag})
 	return nil
 }

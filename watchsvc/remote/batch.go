@@ -58,6 +58,11 @@ func (r *historyRead) fetchBatch(ctx context.Context, i int, q pageRequest) erro
 	if err != nil && (ctx.Err() != nil || watchsvc.IsBrief(ctx) && h.timeouts.isSilent(store)) {
 		return unavailable(part.routes[0].span, err)
 	}
+	// One failure may be a store that has just stopped. After two, the caller had better read its spans separately
+	// than have each of its reads make a call for every span.
+	if err != nil && r.gaps && len(part.refused) > 0 {
+		return fmt.Errorf("watch: store %s did not serve several spans together: %w", store, err)
+	}
 	var served, rest []route
 	for j, rt := range part.routes {
 		if err != nil || verdicts[j].status == statusAbsent {

@@ -27,6 +27,23 @@ type cluster struct {
 	polled  traffic
 	onRead  func(*store) // runs before each engine read
 	onSleep func()
+
+	collected   mvcc.Revision // engines have no events below it
+	sharedReads int           // that several groups made together, and that succeeded
+}
+
+// countedHistory counts shared reads, which are the only ones of several spans.
+type countedHistory struct {
+	*History
+	cluster *cluster
+}
+
+func (h countedHistory) Events(ctx context.Context, from, to mvcc.Revision, spans []mvcc.Span, fn func(*mvcc.Version) error) error {
+	err := h.History.Events(ctx, from, to, spans, fn)
+	if err == nil && len(spans) > 1 {
+		h.cluster.sharedReads++
+	}
+	return err
 }
 
 // traffic counts polls, and the bytes of those and their responses.
@@ -47,6 +64,7 @@ type store struct {
 	directory mvcc.Revision
 	stored    map[byte]mvcc.Revision // how much of each key's history the engine has
 	due       time.Duration
+	hubWaits  bool // for a deadline
 	down      bool // according to the failure detector
 	silent    bool // drops polls
 }
@@ -69,7 +87,7 @@ func newClusterOf(stores int, cfg Config, hub watchsvc.Options) *cluster {
 		s := &store{cluster: c, directory: 1, stored: map[byte]mvcc.Revision{}}
 		cfg.Self, cfg.Order, cfg.Engine, cfg.Network, cfg.Clock = raftid.StoreID(i+1), s, s, c, c
 		s.service = New(cfg)
-		hub.History, hub.Current = s.service.History, s.Current
+		hub.History, hub.Current = countedHistory{s.service.History, c}, s.Current
 		hub.Now = func() time.Time { return time.Unix(0, 0).Add(c.now) }
 		s.hub = watchsvc.New(hub)
 		s.service.Bind(s.hub)
@@ -125,8 +143,8 @@ func (c *cluster) run(d time.Duration) {
 			if signalled(s.service.Wake()) || c.now >= s.due {
 				s.due = s.service.Step(c.now, c.send)
 			}
-			if signalled(s.hub.Wake()) {
-				s.hub.Turn()
+			if signalled(s.hub.Wake()) || s.hubWaits {
+				s.hubWaits = s.hub.Turn()
 			}
 		}
 	}
@@ -188,7 +206,8 @@ func (s *store) Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
 func (s *store) EventsBetween(_ context.Context, from, to mvcc.EventID, span mvcc.Span, selected func([]byte) bool, _ int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
 	for _, v := range s.events(from.Rev, lastRevision(to), span) {
 		s.onRead(s)
-		if v.Mod <= s.stored[v.Key[0]] && !v.ID().Before(from) && v.ID().Before(to) && (selected == nil || selected(v.Key)) {
+		stored := s.collected <= v.Mod && v.Mod <= s.stored[v.Key[0]]
+		if stored && !v.ID().Before(from) && v.ID().Before(to) && (selected == nil || selected(v.Key)) {
 			if err := fn(&v); err != nil {
 				return v.ID(), err
 			}

@@ -16,6 +16,20 @@ import (
 	"braid/watchsvc"
 )
 
+// reshape adds a revision that splits, merges or moves the region of a key. The first store remains a peer.
+func (c *cluster) reshape(rng *rand.Rand, key []byte) {
+	r := c.put()
+	if i := r.find(key); rng.IntN(2) == 0 && r.regions[i].CanSplit(key) {
+		left, right := r.regions[i].Split(key, pdpb.RegionID(c.Current()), 1, 1)
+		r.regions = slices.Replace(r.regions, i, i+1, left, right)
+	} else if i > 0 && rng.IntN(3) > 0 {
+		r.regions = slices.Replace(r.regions, i-1, i+1, r.regions[i-1].Merge(&r.regions[i], pdpb.RegionID(c.Current()), 1))
+	} else {
+		r.regions[i].Epoch++
+		r.regions[i].Peers = []pdpb.Peer{{Store: 1}, {Store: raftid.StoreID(2 + rng.IntN(len(c.stores)-1))}}
+	}
+}
+
 // churn has replicas arrive, lag, split, merge and leave while directories lag independently. The first
 // store keeps every region, so that the history is always somewhere.
 func churn(seed uint64, mutants Mutants, hubMutants watchsvc.Mutants) error {
@@ -45,16 +59,7 @@ func churn(seed uint64, mutants Mutants, hubMutants watchsvc.Mutants) error {
 			order := rng.Perm(len(keys))
 			c.put(keys[order[0]], keys[order[1]], keys[order[2]])
 		case x < 13:
-			r, key := c.put(), anyKey()
-			if i := r.find(key); rng.IntN(2) == 0 && r.regions[i].CanSplit(key) {
-				left, right := r.regions[i].Split(key, pdpb.RegionID(c.Current()), 1, 1)
-				r.regions = slices.Replace(r.regions, i, i+1, left, right)
-			} else if i > 0 && rng.IntN(3) > 0 {
-				r.regions = slices.Replace(r.regions, i-1, i+1, r.regions[i-1].Merge(&r.regions[i], pdpb.RegionID(c.Current()), 1))
-			} else {
-				r.regions[i].Epoch++
-				r.regions[i].Peers = []pdpb.Peer{{Store: 1}, {Store: raftid.StoreID(2 + rng.IntN(2))}}
-			}
+			c.reshape(rng, anyKey())
 		case x < 18 && s != c.stores[0]:
 			rev := recent()
 			s.install(c.log[rev].regions[c.log[rev].find(anyKey())], rev)

@@ -53,12 +53,22 @@ func newResumption(t *testing.T, perRegion int64) *resumption {
 	return &resumption{c, t, c.stores[2].hub.NewStream(), map[int64][]mvcc.Revision{}, map[int64]bool{}}
 }
 
+func (r *resumption) watch(id int64, key byte, start mvcc.Revision) {
+	if err := r.stream.Watch(r.t.Context(), watchsvc.Request{ID: id, Span: mvcc.Key([]byte{key}), Start: start}); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// subscribe has another stream watch all keys, so that later watchers are behind as soon as they are created.
+func (r *resumption) subscribe() {
+	r.stores[2].watch(mvcc.Span{}, 2)
+	r.run(time.Second)
+}
+
 // resume creates watchers as clientv3 does, each once the previous one has been answered.
 func (r *resumption) resume(watchers int64) {
 	for id := int64(1); id <= watchers; id++ {
-		if err := r.stream.Watch(r.t.Context(), watchsvc.Request{ID: id, Span: mvcc.Key([]byte{resumedKey(id)}), Start: 2}); err != nil {
-			r.t.Fatal(err)
-		}
+		r.watch(id, resumedKey(id), 2)
 		r.drain()
 		if id%10 == 0 {
 			r.pass(5 * time.Millisecond)
@@ -69,7 +79,6 @@ func (r *resumption) resume(watchers int64) {
 func (r *resumption) pass(d time.Duration) {
 	for end := r.now + d; r.now < end; {
 		r.run(5 * time.Millisecond)
-		r.stores[2].hub.Turn()
 		r.drain()
 	}
 }
@@ -83,10 +92,14 @@ func (r *resumption) drain() {
 		if !ok {
 			return
 		}
-		r.ended[resp.ID] = resp.Canceled
-		for _, e := range resp.Events {
-			r.got[resp.ID] = append(r.got[resp.ID], mvcc.Revision(e.Kv.ModRevision))
-		}
+		r.take(&resp)
+	}
+}
+
+func (r *resumption) take(resp *watchsvc.Response) {
+	r.ended[resp.ID] = resp.Canceled
+	for _, e := range resp.Events {
+		r.got[resp.ID] = append(r.got[resp.ID], mvcc.Revision(e.Kv.ModRevision))
 	}
 }
 
@@ -156,5 +169,133 @@ func TestSharedReadFailsOnlyTheWatchersConcerned(t *testing.T) {
 	}
 	if !r.ended[compacted] || len(r.got[compacted]) > 0 {
 		t.Errorf("the compacted watcher got %v; canceled: %v", r.got[compacted], r.ended[compacted])
+	}
+}
+
+// The cancellation of the watcher that is furthest behind must not move the start of a read past other groups' watchers.
+func TestSharedReadAfterACompactedWatcher(t *testing.T) {
+	const watchers, compacted, recent = 60, 1000, 1001
+	r := newResumption(t, 1)
+	r.subscribe()
+	r.stores[2].hub.Compacted(2)
+	r.watch(compacted, resumedKey(resumedKeys), 1)
+	r.watch(recent, resumedKey(resumedKeys), r.Current()-10)
+	for id := int64(1); id <= watchers; id++ {
+		r.watch(id, resumedKey(id), 2)
+	}
+	r.pass(200 * time.Millisecond)
+	for id := range int64(watchers) {
+		r.expectAll(id + 1)
+	}
+	if !r.ended[compacted] {
+		t.Error("the compacted watcher was not canceled")
+	}
+}
+
+func TestWatchersThatAreAwaitedInTurnRarelyWait(t *testing.T) {
+	for name, tc := range map[string]struct {
+		cancel   bool // as clientv3's mutex does
+		waitsMax int
+	}{"canceled": {true, 0}, "kept": {false, 2}} {
+		t.Run(name, func(t *testing.T) {
+			r := newResumption(t, 1)
+			r.subscribe()
+			for id := range int64(40) {
+				r.watch(1000+id, 0, 0)
+			}
+			waits := 0
+			for id := int64(1); id <= resumedKeys; id++ {
+				r.watch(id, resumedKey(id), 2)
+				r.drain()
+				if len(r.got[id]) == 0 {
+					waits++
+					r.pass(110 * time.Millisecond)
+				}
+				r.expectAll(id)
+				if tc.cancel {
+					if err := r.stream.Cancel(t.Context(), id); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			if waits > tc.waitsMax {
+				t.Errorf("%d of %d watchers waited for others", waits, resumedKeys)
+			}
+		})
+	}
+}
+
+// Without the batch call, a shared read would take a call for each watcher, and hold up the stream for all of them.
+func TestWatchersReadSeparatelyFromRelease08(t *testing.T) {
+	r := newResumption(t, 1)
+	r.subscribe()
+	r.stores[2].service.cfg.Network = withoutBatches{r.cluster}
+	for id := int64(1); id <= resumedKeys; id++ {
+		r.watch(id, resumedKey(id), 2)
+	}
+	for len(r.got) == 0 {
+		resp, ok, err := r.stream.Next(t.Context())
+		if !ok {
+			t.Fatalf("no watcher got events: %v", err)
+		}
+		r.take(&resp)
+	}
+	if calls := r.historyCalls(); calls > 16 { // the stream reads between every 16 of its responses
+		t.Errorf("the first events came after %d reads", calls)
+	}
+	r.pass(200 * time.Millisecond)
+	for id := range int64(resumedKeys) {
+		r.expectAll(id + 1)
+	}
+	if calls := r.historyCalls(); calls > resumedKeys {
+		t.Errorf("%d watchers took %d reads", resumedKeys, calls)
+	}
+}
+
+func TestUnreachableRegionIsLeftOutOfSharedReads(t *testing.T) {
+	const lost = 100
+	r := newResumption(t, 1)
+	r.subscribe()
+	setPeers := func(peers ...pdpb.Peer) {
+		r.put().regions[lost-1].Peers = peers
+		r.stores[2].catchUp()
+		r.run(5 * time.Millisecond)
+	}
+	setPeers()
+	r.resume(resumedKeys)
+	r.pass(200 * time.Millisecond)
+	for id := int64(1); id <= resumedKeys; id++ {
+		if id != lost {
+			r.expectAll(id)
+		}
+	}
+	if calls := r.historyCalls(); calls > 32+4 || len(r.got[lost]) > 0 {
+		t.Errorf("%d watchers took %d reads, and that of the lost region got %v", resumedKeys, calls, r.got[lost])
+	}
+	setPeers(pdpb.Peer{Store: 1})
+	r.pass(200 * time.Millisecond)
+	r.expectAll(lost)
+}
+
+// A region without a quorum stays at an old revision, and no other region's read may wait for it to advance.
+func TestStalledRegionDoesNotDelaySharedReads(t *testing.T) {
+	const stalled = 100
+	r := newResumption(t, 1)
+	r.subscribe()
+	r.put(resumedKey(1))
+	for _, s := range r.stores[:2] {
+		for _, replica := range slices.Delete(slices.Clone(s.replicas), stalled-1, stalled) {
+			s.apply(replica, true)
+		}
+	}
+	r.run(500 * time.Millisecond)
+	r.onSleep = func() { t.Fatal("a read waited for a replica") }
+	r.resume(resumedKeys)
+	r.pass(200 * time.Millisecond)
+	for id := range int64(resumedKeys) {
+		r.expectAll(id + 1)
+	}
+	if r.sharedReads == 0 {
+		t.Error("no read was shared")
 	}
 }
