@@ -45,7 +45,7 @@ func TestAllServicesAreRequired(t *testing.T) {
 // emptyHistory is a local replica without events.
 type emptyHistory struct{ bulkHistory }
 
-func (emptyHistory) Events(context.Context, mvcc.Revision, mvcc.Revision, mvcc.Span, func(*mvcc.Version) error) error {
+func (emptyHistory) Events(context.Context, mvcc.Revision, mvcc.Revision, []mvcc.Span, func(*mvcc.Version) error) error {
 	return nil
 }
 

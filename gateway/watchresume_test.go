@@ -46,8 +46,8 @@ func TestHeadersOfAResponseDividedForMemory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			eventsThrough := func(rev int64) (n int) {
-				span := mvcc.Span{Start: create.Key, End: create.RangeEnd}
-				if err := (bulkHistory{}).Events(t.Context(), 2, mvcc.Revision(rev), span, func(*mvcc.Version) error { n++; return nil }); err != nil {
+				spans := []mvcc.Span{{Start: create.Key, End: create.RangeEnd}}
+				if err := (bulkHistory{}).Events(t.Context(), 2, mvcc.Revision(rev), spans, func(*mvcc.Version) error { n++; return nil }); err != nil {
 					t.Fatal(err)
 				}
 				return n
