@@ -188,17 +188,24 @@ func TestFullDiskIsRelieved(t *testing.T) {
 	w.expectQuiet(15 * time.Minute)
 }
 
+// A small region weighs more in balancing than its size, which must not make it seem to compress less.
 func TestMovesStayWithinTheQuota(t *testing.T) {
-	const logical = compressionRatio * 100 << 20 // of one region
-	for quota, want := range map[uint64]uint64{logical * 9 / 10: 0, 3 * logical: 2 * logical} {
-		w := newWorld(t, 3, 40, simRegion{bytes: 100 << 20})
-		w.store(4).QuotaBytes = quota
-		w.join(4, false)
-		w.converge(2 * time.Minute)
-		if got := w.store(4).LogicalBytes; got != want {
-			t.Errorf("quota %d: the store holds %d bytes, want %d", quota, got, want)
+	// By the logical size of one region. Small ones that move back and forth do so within seconds.
+	for logical, quiet := range map[uint64]time.Duration{400 << 20: 15 * time.Minute, 9 << 20: time.Minute, 1 << 20: time.Minute} {
+		for quota, want := range map[uint64]uint64{logical * 9 / 10: 0, 3 * logical: 2 * logical} {
+			w := newWorld(t, 3, 40, simRegion{bytes: logical / compressionRatio})
+			w.store(4).QuotaBytes = quota
+			w.join(4, false)
+			var most uint64
+			for w.now < 2*time.Minute {
+				w.advance(w.policy.Interval)
+				most = max(most, w.store(4).LogicalBytes)
+			}
+			if got := w.store(4).LogicalBytes; got != want || most != want {
+				t.Errorf("regions of %d bytes, quota %d: the store holds %d bytes and held up to %d, want %d", logical, quota, got, most, want)
+			}
+			w.expectQuiet(quiet)
 		}
-		w.expectQuiet(15 * time.Minute)
 	}
 }
 

@@ -384,8 +384,12 @@ func (s *scheduler) tally() {
 func (s *scheduler) estimateExpansion() {
 	var logical, stored float64
 	for _, st := range s.stores {
-		if st.fresh {
-			logical, stored = logical+st.logicalBytes, stored+st.held[replicaBytes]
+		if !st.fresh {
+			continue
+		}
+		logical += st.logicalBytes
+		for _, r := range st.regions {
+			stored += float64(r.bytes) // st.held has a surcharge for each region, which would dwarf small ones
 		}
 	}
 	for _, st := range s.stores {
