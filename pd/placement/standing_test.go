@@ -53,6 +53,56 @@ func TestLastChoiceGetsNoLeaders(t *testing.T) {
 	w.expectEven(1, 0.01, leaderCount)
 }
 
+// judge advances by one sample of the stores' judges, whose verdicts go to the scheduler. path returns what a store
+// measures of its path to a peer. It takes and returns each store's complaints.
+func (w *world) judge(judges []*standing.Judge, complaints [][]raftid.StoreID, path func(self, peer raftid.StoreID) standing.Peer) (next [][]raftid.StoreID) {
+	for i, judge := range judges {
+		self, facts := raftid.StoreID(i+1), standing.Facts{}
+		for j := range judges {
+			if peer := raftid.StoreID(j + 1); peer != self {
+				p := path(self, peer)
+				p.Store, p.Alive, p.Heard, p.Complains = peer, true, true, slices.Contains(complaints[j], self)
+				facts.Peers = append(facts.Peers, p)
+			}
+		}
+		next = append(next, judge.Observe(facts, w.now))
+		w.store(self).LastChoice = ReportVerdict(judge.Verdict(w.now))
+	}
+	w.advance(standing.SampleInterval)
+	return next
+}
+
+// Store 4 leads regions and exchanges 800 kB a second with each peer, and its round trips take 60 ms.
+func TestFarStoreWithMuchTrafficLosesItsLeaders(t *testing.T) {
+	const stores, near, far = 6, time.Millisecond, 60 * time.Millisecond
+	for name, tc := range map[string]struct {
+		shortest time.Duration
+		leads    bool
+	}{"distance": {far, false}, "a queue": {near, true}} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, stores, 18, simRegion{bytes: 1 << 20})
+			w.converge(time.Minute)
+			var judges []*standing.Judge
+			for range stores {
+				judges = append(judges, standing.NewJudge(standing.Config{Rest: w.policy.Rest}, standing.History{}, time.Time{}))
+			}
+			path := func(self, peer raftid.StoreID) standing.Peer {
+				if self == 4 || peer == 4 {
+					return standing.Peer{RoundTrip: far, Shortest: tc.shortest, Rate: 800e3}
+				}
+				return standing.Peer{RoundTrip: near, Shortest: near}
+			}
+			complaints := make([][]raftid.StoreID, stores)
+			for began := w.now; w.now-began < 5*time.Minute; { // longer than a penalty, which must be renewed
+				complaints = w.judge(judges, complaints, path)
+				if n := w.leadersOn(4); w.now-began > 30*time.Second && (n > 0) != tc.leads {
+					t.Fatalf("after %v, the store leads %v regions", w.now-began, n)
+				}
+			}
+		})
+	}
+}
+
 // viewOf returns store 1's view of a region on stores with these standings.
 func viewOf(standings ...standing.Standing) (*LocalView, pdpb.Descriptor) {
 	d := pdpb.Descriptor{ID: 7}
