@@ -174,6 +174,8 @@ type Config struct {
 	generated  struct{ client, peer bool } // the certificates that Prepare made
 	clientCAs  *trust.UsedCAs              // set by Prepare
 
+	// RegionReplicasGiven says that RegionReplicas is the user's choice, and not the default.
+	RegionReplicasGiven bool
 	// Inert holds the flags that were given but mean nothing here, by name.
 	Inert map[string]string
 }

@@ -84,6 +84,7 @@ func Parse(args, environ []string) (*Parsed, error) {
 		return nil, err
 	}
 	c.Fill()
+	_, c.RegionReplicasGiven = p.given["region-replicas"]
 	if err := p.checkRetypedDir(c); err != nil {
 		return nil, err
 	}

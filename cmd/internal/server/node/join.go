@@ -59,8 +59,12 @@ func (n *Node) openIdentity(ctx context.Context, ports *ports) (s *peering.Start
 }
 
 func (n *Node) openPeering(s *peering.Startup) error {
+	replicasFlag := 0
+	if n.cfg.RegionReplicasGiven {
+		replicasFlag = n.cfg.RegionReplicas
+	}
 	n.peering = peering.NewAgent(peering.Config{
-		Dir: n.dataDir, Identity: n.identity, Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
+		Dir: n.dataDir, Identity: n.identity, Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(), ReplicasFlag: replicasFlag,
 		PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), ListenURLs: peering.ListenURLs(n.cfg.ListenPeerURLs, n.log),
 		Admit: n.cfg.AdmitMembers, Dial: s.Dial, Stop: n.fail, Logger: n.log,
 	})

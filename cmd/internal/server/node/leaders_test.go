@@ -111,9 +111,9 @@ func TestLeadersApart(t *testing.T) {
 	}
 }
 
-// threeReplicas makes the nodes of a larger cluster lack some regions.
 func leadersApart(c *config.Config) { c.RegionLeaders = config.LeadersApart }
 
+// threeReplicas makes the nodes of a larger cluster lack some regions.
 func threeReplicas(c *config.Config) { c.RegionReplicas = 3 }
 
 // transferLeader moves the leadership of a key's region to another node, and returns that node.

@@ -59,7 +59,9 @@ type Config struct {
 	Dir      *dirhandle.Dir
 	Identity datadir.Identity // as stored in Dir
 	Hold     bool             // --hold-cluster-version
-	Replicas int              // --region-replicas
+	Replicas int              // of each region, in a new cluster
+	// ReplicasFlag is --region-replicas, or 0 if that was not given.
+	ReplicasFlag int
 	// PeerURLs is --initial-advertise-peer-urls, and Dial holds the settings for connecting to peers.
 	PeerURLs []string
 	Dial     transport.Config

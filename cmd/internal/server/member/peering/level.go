@@ -131,9 +131,10 @@ func (a *Agent) raise(ctx context.Context, table *pdpb.Cluster) error {
 }
 
 func (a *Agent) checkReplicas(table *pdpb.Cluster) {
-	if table.Level >= pdpb.LevelMembership && table.PD.ID == raftid.PDGroup && table.Replicas != a.cfg.Replicas {
+	differs := a.cfg.ReplicasFlag != 0 && a.cfg.ReplicasFlag != table.Replicas
+	if differs && table.Level >= pdpb.LevelMembership && table.PD.ID == raftid.PDGroup {
 		a.log.Warn("ignoring --region-replicas; the cluster has another number, which braid scheduler set changes",
-			zap.Int("region-replicas", a.cfg.Replicas), zap.Int("cluster-replicas", table.Replicas), zap.Int("failures-tolerated", table.Replicas/2))
+			zap.Int("region-replicas", a.cfg.ReplicasFlag), zap.Int("cluster-replicas", table.Replicas), zap.Int("failures-tolerated", table.Replicas/2))
 	}
 }
 
