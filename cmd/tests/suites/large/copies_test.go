@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"os"
-	"slices"
 	"time"
 
 	tc "braid/cmd/tests/testcluster"
@@ -46,24 +45,33 @@ func (s *stage) receivedCopies(since time.Time) (groups []uint64) {
 	return groups
 }
 
+// rememberRegions records the regions' keys. One that is copied and then merged is in no later list.
+func (s *stage) rememberRegions() {
+	for _, r := range s.regions() {
+		s.regionKeys[r.ID] = r.keys
+	}
+	s.regionsListed = time.Now()
+}
+
 // noteCopies measures work that makes the scheduler copy replicas, until the cluster has settled. The work cannot copy
 // fewer keys than least.
 func (s *stage) noteCopies(name string, m meter, least int64, work func()) {
 	const pdGroup = 1
-	regions, began := s.regions(), time.Now()
+	s.rememberRegions()
+	began := time.Now()
 	c := m.measure(func() {
 		work()
 		s.note(name+", time of the commands", time.Since(began).Seconds(), "s")
 		s.settle()
 	})
 	s.note(name+", time until balanced", s.scheduler.lastBusy.Sub(began).Seconds(), "s")
-	regions = append(s.regions(), regions...)
+	s.rememberRegions()
 	var copied int64
 	for _, group := range s.receivedCopies(began) {
-		i := slices.IndexFunc(regions, func(r region) bool { return r.ID == group })
+		keys, known := s.regionKeys[group]
 		switch {
-		case i >= 0:
-			copied += s.count(regions[i].keys)
+		case known:
+			copied += s.count(keys)
 		case group != pdGroup:
 			s.t.Errorf("region %d was copied, but its size is unknown because it began and ended meanwhile", group)
 		}

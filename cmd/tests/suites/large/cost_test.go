@@ -108,6 +108,9 @@ func (s *stage) settle() {
 	var compacted float64
 	since := time.Now()
 	s.await("settling", func(ctx context.Context) error {
+		if time.Since(s.regionsListed) > quietTime {
+			s.rememberRegions()
+		}
 		if s.scheduler.poll(s.c) { // scrapes of all members would take CPU from the moves
 			since = time.Now()
 			return fmt.Errorf("the scheduler has started %d operators", s.scheduler.started)

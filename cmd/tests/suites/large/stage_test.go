@@ -46,6 +46,9 @@ type stage struct {
 	steady *steadyLoad
 	// scheduler is as settle saw it last.
 	scheduler schedulerActivity
+	// regionKeys has every region that the stage has listed, the last time at regionsListed.
+	regionKeys    map[uint64]interval
+	regionsListed time.Time
 
 	result     result
 	peakMemory int64
@@ -56,7 +59,7 @@ type stage struct {
 func (l *life) runStage(t *testing.T, step step) {
 	ctx, cancel := context.WithTimeout(l.ctx, stageTimeout)
 	defer cancel()
-	s := &stage{life: l, t: t, ctx: ctx, c: tc.New(t, bounds, l.bin, 0)}
+	s := &stage{life: l, t: t, ctx: ctx, c: tc.New(t, bounds, l.bin, 0), regionKeys: map[uint64]interval{}}
 	binary := sha256.Sum256(tc.Value(os.ReadFile(l.bin))(t))
 	s.result = result{Outcome: interrupted, Build: fmt.Sprintf("%x", binary[:4])}
 	l.state.Results[step.name] = s.result
