@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -148,6 +149,45 @@ func TestMoveWaitsForItsComparison(t *testing.T) {
 	}
 	w.converge(time.Hour)
 	w.expectCopies("growth", 0.75*w.dataBytes())
+}
+
+func TestLongMoveOutlastsAnElection(t *testing.T) {
+	w := newLife(t, 3, 3, 0, 8, 1)
+	w.comparing = func(x *simRegion) bool { return w.now < x.copiedAt+5*time.Minute }
+	w.add()
+	w.advance(4 * time.Minute)
+	w.electing = true
+	w.advance(3 * w.policy.Interval)
+	w.electing = false
+	w.converge(time.Hour)
+	w.expectCopies("growth", 0.75*w.dataBytes())
+}
+
+// After a restore, many regions are small enough to merge when a cluster grows.
+func TestMergesThatMoveReplicasWaitForGrowth(t *testing.T) {
+	w := newLife(t, 3, 3, 0, 60, 1)
+	w.comparing = func(x *simRegion) bool { return w.now < x.copiedAt+2*time.Minute }
+	for range 6 {
+		w.add()
+	}
+	w.advance(5 * time.Minute)
+	for i := range w.dir.Regions {
+		d := &w.dir.Regions[i]
+		d.AutoSplit, w.regions[d.ID].bytes = true, 20<<20
+	}
+	for end := w.now + time.Hour; w.now < end; {
+		before, moving := slices.Clone(w.dir.Regions), w.memory.scheduler.count[MoveReplica]
+		w.advance(w.policy.Interval)
+		for i := 1; i < len(before); i++ {
+			merged := !slices.ContainsFunc(w.dir.Regions, func(d pdpb.Descriptor) bool { return bytes.Equal(d.Span.Start, before[i].Span.Start) })
+			if merged && !before[i-1].Colocated(&before[i]) && min(moving, w.memory.scheduler.count[MoveReplica]) > 0 {
+				t.Fatalf("region %d was merged across stores while %d replicas moved", before[i].ID, moving)
+			}
+		}
+	}
+	if len(w.dir.Regions) > 35 {
+		t.Errorf("%d regions are left", len(w.dir.Regions))
+	}
 }
 
 func TestRepeatedComparisonsDoNotProlongARefusedMove(t *testing.T) {

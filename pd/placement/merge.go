@@ -3,7 +3,8 @@ package placement
 import "braid/pd/pdpb"
 
 // mergeRegions merges neighbours that have been small and cold for Policy.Rest. Together they stay under a quarter
-// of what would split them again (K2). Only boundaries that the scheduler chose are removed.
+// of what would split them again (K2). Only boundaries that the scheduler chose are removed. A merge that must move
+// replicas waits for the other moves, which it would delay and might undo.
 func (s *scheduler) mergeRegions() {
 	var left *regionState
 	for _, r := range s.regions {
@@ -15,7 +16,7 @@ func (s *scheduler) mergeRegions() {
 			!r.counted:
 			left = nil
 		case left == nil || !r.AutoSplit || float64(left.bytes+r.bytes) >= s.policy.mergeBytes() || s.count[MergeRegions] >= mergesMax,
-			float64(left.keys+r.keys) >= s.policy.mergeKeys():
+			float64(left.keys+r.keys) >= s.policy.mergeKeys(), s.count[MoveReplica] > 0 && !left.Colocated(r.Descriptor):
 			left = r
 		default:
 			s.start(left, Operator{Kind: MergeRegions, Right: r.ID, Reason: "small and cold"})

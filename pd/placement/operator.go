@@ -55,9 +55,11 @@ type Operator struct {
 	// refusedTicks counts the ticks in which the target of a move was ready to vote, and no comparison explained why
 	// it did not. refusedAt is the last of them.
 	refusedTicks, refusedAt int
-	loadParts               int  // of a split; zero for one by size
-	byKeys                  bool // instead of by size
-	responded               bool // the store has split at all its keys
+	// stalledTicks counts the ticks in which the target of a move had no replica, or its region no leader.
+	stalledTicks int
+	loadParts    int  // of a split; zero for one by size
+	byKeys       bool // instead of by size
+	responded    bool // the store has split at all its keys
 	// fewestStores is the smallest number of usable stores for which a split by load was requested.
 	fewestStores int
 }
@@ -171,7 +173,7 @@ func (s *scheduler) result(o *Operator) string {
 	case gone || requested:
 		return resultOverridden
 	case o.Kind == MoveReplica:
-		return moveResult(o, age)
+		return moveResult(o)
 	case o.Kind == TransferLeader && age >= transferTicks, o.Kind == SplitRegion && age >= splitTicks:
 		return resultTimeout
 	}
@@ -180,9 +182,12 @@ func (s *scheduler) result(o *Operator) string {
 
 // moveResult is result for a move. Once the operator has ended, the planner completes a joint configuration and
 // removes whichever replica is a learner.
-func moveResult(o *Operator, age int) string {
+func moveResult(o *Operator) string {
 	_, remains := o.region.PeerOn(o.From)
 	target, added := o.region.PeerOn(o.To)
+	if !added || o.region.leader == nil {
+		o.stalledTicks++
+	}
 	switch votes := added && target.Role != pdpb.Learner; {
 	case votes && !remains:
 		return ResultDone
@@ -190,7 +195,7 @@ func moveResult(o *Operator, age int) string {
 		return "the region's replicas changed"
 	case !o.to.alive || !o.to.staying:
 		return "the target store is unavailable"
-	case age >= stallTicks && (!added || o.region.leader == nil):
+	case o.stalledTicks >= stallTicks:
 		return resultTimeout
 	case !votes && o.from.alive && o.refusedTicks >= stallTicks:
 		return resultRefused // as while the replicas differ; repairs need the move's budget

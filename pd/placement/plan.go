@@ -95,7 +95,7 @@ func (r *Round) Idle() bool { return len(r.Polls)+len(r.Steps)+len(r.Commands)+l
 
 // Memory is what Plan keeps between rounds. The zero value is empty, and losing it costs only time.
 type Memory struct {
-	merges  map[mergeProgress]time.Duration // when each was first seen
+	merges  map[mergeProgress]mergeClock
 	reports map[raftid.GroupID]pdpb.GroupReport
 	issued  map[raftid.GroupID]issuedStep
 	fills   map[learnerID]fill
@@ -130,7 +130,9 @@ type planner struct {
 	polls   map[raftid.StoreID][]raftid.GroupID
 	fills   map[learnerID]fill
 	pending map[copyID]bool
-	round   Round
+	// comparing are the groups whose reports showed a comparison in this round.
+	comparing []raftid.GroupID
+	round     Round
 }
 
 // Plan returns the next steps toward what the member table and the scheduler ask for. now is monotonic, from any
@@ -285,6 +287,7 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 			p.scheduler.noteCopied(g.ID, store, report.Comparing)
 			if report.Comparing {
 				p.wait(g, report.Leader, WaitComparing)
+				p.comparing = append(p.comparing, g.ID)
 			}
 			p.change(g, pdpb.EnterJoint, store, victim)
 			return true

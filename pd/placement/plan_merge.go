@@ -15,10 +15,29 @@ import (
 // meanwhile: a frozen leader aborts its attempt much sooner.
 const mergeStall = time.Minute
 
+// reportOverdue is several times the interval between the reports of a group whose step is repeated.
+const reportOverdue = 10 * stepRetry
+
 // mergeProgress changes whenever a merge advances.
 type mergeProgress struct {
 	merge                 pdpb.Merge
 	epochs, snapshotBytes uint64
+}
+
+// mergeClock is how long a merge has made no progress, as of a round.
+type mergeClock struct{ stalled, at, stoppedUntil time.Duration }
+
+// advance counts the time since the last round. A comparison of the moving region can wait for minutes behind those of
+// other moves, so it stops the clock until the next report is overdue. It does not reset the clock, because replicas
+// that differ are compared again and again.
+func (c *mergeClock) advance(now time.Duration, comparing bool) {
+	if comparing {
+		c.stoppedUntil = now + reportOverdue
+	}
+	if now > c.stoppedUntil {
+		c.stalled += now - c.at
+	}
+	c.at = now
 }
 
 // merges plans the next step of each merge in the member table.
@@ -43,20 +62,21 @@ func (p *planner) merges(v View) {
 			}
 		}
 	}
-	p.memory.merges = map[mergeProgress]time.Duration{}
+	p.memory.merges = map[mergeProgress]mergeClock{}
 	for _, m := range list {
 		left, right := regions[m.Left], regions[m.Right]
 		at := mergeProgress{merge: m, epochs: left.Epoch + right.Epoch}
 		for _, peer := range p.memory.reports[m.Right].Peers {
 			at.snapshotBytes += peer.SnapshotBytes
 		}
-		since, known := before[at]
+		clock, known := before[at]
 		if !known {
-			since = p.now
+			clock.at = p.now
 		}
-		p.memory.merges[at] = since
+		clock.advance(p.now, slices.Contains(p.comparing, m.Right))
+		p.memory.merges[at] = clock
 		switch store, reason := mergeObstacle(v, left, right); {
-		case reason != "" || p.now-since > mergeStall:
+		case reason != "" || clock.stalled > mergeStall:
 			p.wait(left, store, "cancelling the merge: "+cmp.Or(reason, "it makes no progress"))
 			p.mergeCommand(pdpb.CancelMerge, m)
 		case !left.Colocated(right):

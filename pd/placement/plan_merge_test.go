@@ -28,3 +28,24 @@ func TestMergeIsAbandoned(t *testing.T) {
 		}
 	}
 }
+
+func TestMergeWaitsForItsComparison(t *testing.T) {
+	m := newModel(t, 4, 3, 2)
+	m.dir.Regions[0].Span.End, m.dir.Regions[1].Span.Start = []byte("m"), []byte("m")
+	m.expect(pdpb.Command{Kind: pdpb.StartMerge, Merge: pdpb.Merge{Left: 2, Right: 3}}, nil)
+	m.comparing = true
+	for m.now < 3*mergeStall {
+		m.run(20)
+	}
+	if len(m.dir.Cluster.Merges) != 1 {
+		t.Fatalf("the merge was abandoned:\n%v", &m.dir)
+	}
+	// Replicas that differ are compared again and again. The times in between add up.
+	m.diverged = true
+	for end := m.now + 3*mergeStall; m.now < end; m.comparing = !m.comparing {
+		m.run(int(mergeStall / 2 / stepRetry))
+	}
+	if len(m.dir.Cluster.Merges) != 0 {
+		t.Errorf("the merge goes on:\n%v", &m.dir)
+	}
+}

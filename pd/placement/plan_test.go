@@ -25,6 +25,8 @@ type model struct {
 	memory  Memory
 	now     time.Duration
 	copies  int
+	// The leaders keep their voters while they report a comparison, or their replicas have diverged.
+	comparing, diverged bool
 }
 
 func newModel(t testing.TB, stores, replicas, regions int) *model {
@@ -82,7 +84,7 @@ func (m *model) report(g *pdpb.Descriptor) []pdpb.GroupReport {
 	if l := m.leaders[g.ID]; l == 0 || m.down[l] {
 		m.leaders[g.ID] = live[0]
 	}
-	r := pdpb.GroupReport{Group: g.ID, Epoch: g.Epoch, Leader: m.leaders[g.ID]}
+	r := pdpb.GroupReport{Group: g.ID, Epoch: g.Epoch, Leader: m.leaders[g.ID], Comparing: m.comparing}
 	for _, p := range g.Peers {
 		r.Peers = append(r.Peers, pdpb.PeerReport{Store: p.Store, Copy: !m.down[p.Store] && !m.slow[p.Store], Lag: m.lag[p.Store]})
 	}
@@ -112,7 +114,7 @@ func (m *model) run(rounds int) (r Round) {
 }
 
 func (m *model) executeOn(g *pdpb.Descriptor, s Step) {
-	if s.Leader != m.leaders[g.ID] {
+	if s.Leader != m.leaders[g.ID] || (m.comparing || m.diverged) && s.Change.Kind == pdpb.EnterJoint {
 		return
 	}
 	if s.TransferTo != 0 {

@@ -37,6 +37,8 @@ type world struct {
 	diverged bool
 	// comparing, if set, reports whether a region's leader is comparing its replicas, and keeps its voters meanwhile.
 	comparing func(*simRegion) bool
+	// electing keeps all stores from reporting that they lead a region.
+	electing bool
 }
 
 type simRegion struct {
@@ -187,7 +189,7 @@ func (w *world) sendStats(polls []StatsPoll) {
 		for _, p := range d.Peers {
 			w.store(p.Store).DiskUsed += x.bytes
 		}
-		if leader := w.leaders[d.ID]; !w.down[leader] {
+		if leader := w.leaders[d.ID]; !w.down[leader] && !w.electing {
 			l, st := Load{}.plus(x.load, swing*(0.95+0.1*w.rng.Float64())), w.store(leader)
 			deferred := -min(x.backlog, l.Writes)
 			if d.ID == w.slowest {
