@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -163,30 +162,23 @@ func TestLongMoveOutlastsAnElection(t *testing.T) {
 	w.expectCopies("growth", 0.75*w.dataBytes())
 }
 
-// After a restore, many regions are small enough to merge when a cluster grows.
-func TestMergesThatMoveReplicasWaitForGrowth(t *testing.T) {
-	w := newLife(t, 3, 3, 0, 60, 1)
-	w.comparing = func(x *simRegion) bool { return w.now < x.copiedAt+2*time.Minute }
-	for range 6 {
-		w.add()
-	}
-	w.advance(5 * time.Minute)
-	for i := range w.dir.Regions {
-		d := &w.dir.Regions[i]
-		d.AutoSplit, w.regions[d.ID].bytes = true, 20<<20
-	}
-	for end := w.now + time.Hour; w.now < end; {
-		before, moving := slices.Clone(w.dir.Regions), w.memory.scheduler.count[MoveReplica]
-		w.advance(w.policy.Interval)
-		for i := 1; i < len(before); i++ {
-			merged := !slices.ContainsFunc(w.dir.Regions, func(d pdpb.Descriptor) bool { return bytes.Equal(d.Span.Start, before[i].Span.Start) })
-			if merged && !before[i-1].Colocated(&before[i]) && min(moving, w.memory.scheduler.count[MoveReplica]) > 0 {
-				t.Fatalf("region %d was merged across stores while %d replicas moved", before[i].ID, moving)
-			}
+// After a restore of compressible data, most regions are small enough to merge.
+func TestMergesCopyLittle(t *testing.T) {
+	for _, c := range []struct {
+		stores    int
+		mebibytes uint64
+		merged    bool
+	}{{3, 20, true}, {9, 1, true}, {9, 20, false}} {
+		w := newLife(t, c.stores, 3, 0, 60, 1)
+		before := len(w.dir.Regions)
+		for i := range w.dir.Regions {
+			d := &w.dir.Regions[i]
+			d.AutoSplit, w.regions[d.ID].bytes = true, c.mebibytes<<20
 		}
-	}
-	if len(w.dir.Regions) > 35 {
-		t.Errorf("%d regions are left", len(w.dir.Regions))
+		w.advance(time.Hour)
+		if c.merged && len(w.dir.Regions) > before*2/3 || !c.merged && w.mergeCopiedBytes > 0 {
+			t.Errorf("%+v: %d of %d regions are left, for copies of %d MiB", c, len(w.dir.Regions), before, w.mergeCopiedBytes>>20)
+		}
 	}
 }
 

@@ -39,6 +39,8 @@ type world struct {
 	comparing func(*simRegion) bool
 	// electing keeps all stores from reporting that they lead a region.
 	electing bool
+	// mergeCopiedBytes is what merges would have copied. They take no time here.
+	mergeCopiedBytes uint64
 }
 
 type simRegion struct {
@@ -260,6 +262,7 @@ func (w *world) split(req *statspb.SplitRequest) {
 
 func (w *world) merge(m pdpb.Merge) {
 	d, left, right := w.descriptor(m.Left), w.regions[m.Left], w.regions[m.Right]
+	w.mergeCopiedBytes += right.bytes * uint64(len(without(w.descriptor(m.Right).Voters(), d.Voters())))
 	w.nextID++
 	d.ID, d.Span.End = w.nextID, w.descriptor(m.Right).Span.End
 	w.regions[d.ID] = &simRegion{bytes: left.bytes + right.bytes, keys: left.keys + right.keys, load: left.load.plus(right.load, 1)}
