@@ -122,13 +122,13 @@ func (s *stage) verifyLoad() {
 	s.note("longest pause of a writer", l.TakePause().Seconds(), "s")
 
 	var excused int
-	var slow []error
+	var slow []tc.Failure
 	for _, f := range l.Failures() {
 		switch {
 		case l.excused(f):
 			excused++
 		case tooSlow(f.Err):
-			slow = append(slow, f.Err)
+			slow = append(slow, f)
 		default:
 			s.t.Errorf("a request of the load failed at %s: %v", f.Began.Format(time.TimeOnly), f.Err)
 		}
@@ -137,7 +137,7 @@ func (s *stage) verifyLoad() {
 		s.note("failures during a kill or sweep", float64(excused), "requests")
 	}
 	if len(slow) > 0 {
-		s.miss("%d requests of the load timed out or were refused, the first with: %v", len(slow), slow[0])
+		s.miss("%d requests of the load timed out or were refused, the first at %s with: %v", len(slow), slow[0].Began.Format(time.TimeOnly), slow[0].Err)
 	}
 }
 

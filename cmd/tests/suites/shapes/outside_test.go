@@ -100,6 +100,7 @@ func startDistant(t *testing.T, members, regions int) *store {
 // counters are totals of a cluster.
 type counters struct {
 	requests, entries float64 // sent by the entry member, and appended to the logs of all
+	records           float64 // of the logs, which include truncations
 	cpu               time.Duration
 }
 
@@ -107,6 +108,7 @@ func (s *store) messagesAndEntries() (c counters) {
 	for _, n := range s.Nodes {
 		page := tc.Value(scrape.Parse(tc.Value(tc.Fetch(bounds.Context(s.T), nil, n.ClientURL()+"/metrics"))(s.T)))(s.T)
 		c.entries += tc.Value(page.Value("braid_raftstore_wal_entries_total"))(s.T)
+		c.records += tc.Value(page.Value("braid_raftstore_wal_records_total"))(s.T)
 		if n == s.entries[0] {
 			c.requests = tc.Value(page.Value(`braid_raftstore_transport_sent_messages_total{kind="request"}`))(s.T)
 		}
@@ -121,7 +123,7 @@ func (s *store) count(do func()) (used counters, elapsed time.Duration) {
 	do()
 	cpu, elapsed = s.CPU()-cpu, time.Since(began)
 	after := s.messagesAndEntries()
-	return counters{after.requests - before.requests, after.entries - before.entries, cpu}, elapsed
+	return counters{after.requests - before.requests, after.entries - before.entries, after.records - before.records, cpu}, elapsed
 }
 
 // cost is that of one call.
@@ -199,7 +201,7 @@ func (s *store) prepareCalls() *caller {
 	// Regions record their writes' order for a while. Whatever goes on for longer counts as work of the idle cluster.
 	for range settleRounds {
 		c.idle, c.idleFor = s.count(func() { tc.Must(s.T, proc.Wait(s.T.Context(), time.Duration(scaled(5))*time.Second)) })
-		if c.idle.entries == 0 {
+		if c.idle.records == 0 {
 			break
 		}
 	}
