@@ -233,7 +233,7 @@ func dumpPages(t testing.TB, r eventPager, from, to mvcc.EventID, span mvcc.Span
 	t.Helper()
 	var out []byte
 	for from != to {
-		end, err := r.EventsBetween(t.Context(), from, to, span, nil, recordsMax, func(v *mvcc.Version) error {
+		end, err := r.EventsBetween(t.Context(), from, to, span, selected, recordsMax, func(v *mvcc.Version) error {
 			out = fmt.Appendln(out, v)
 			return nil
 		})
@@ -293,7 +293,11 @@ func checkEqual(t testing.TB, e *Engine, m *mvccmem.Store, h *history) {
 	}
 	from, to := mvcc.EventID{Rev: ats[3], Sub: h.rng.Int64N(3)}, mvcc.EventID{Rev: ats[4], Sub: h.rng.Int64N(3)}
 	recordsMax := 1 + h.rng.IntN(20)
-	compare(t, dumpPages(t, e.reader, from, to, span, recordsMax), dumpPages(t, m, from, to, span, recordsMax))
+	var selected func(key []byte) bool
+	if recordsMax%2 == 0 {
+		selected = func(key []byte) bool { return bytes.Compare(key, one.Start) < 0 }
+	}
+	compare(t, dumpPages(t, e.reader, from, to, span, selected, recordsMax), dumpPages(t, m, from, to, span, selected, recordsMax))
 	pos, err := e.Positions()
 	if err != nil || fmt.Sprint(pos) != fmt.Sprint(m.Positions()) {
 		t.Fatalf("positions %v (%v), model %v", pos, err, m.Positions())
