@@ -316,6 +316,8 @@ func (e *explainer) boundaries(at int) {
 		e.add("not merged with region %d: their leaders have not reported both key counts yet", left.ID)
 	case float64(left.keys+r.keys) >= e.policy.mergeKeys():
 		e.add("not merged with region %d: together they exceed %.0f keys", left.ID, e.policy.mergeKeys())
+	case mergeCopies(left, r) >= e.policy.mergeCopyBytes():
+		e.add("not merged with region %d: moving to its stores would copy %.0f bytes, and the limit is %.0f", left.ID, mergeCopies(left, r), e.policy.mergeCopyBytes())
 	case rested == e.now+e.policy.Rest:
 		e.add("not merged with region %d: one of them is in use or has just changed", left.ID)
 	case e.now < rested:

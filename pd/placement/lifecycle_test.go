@@ -179,6 +179,16 @@ func TestMergesCopyLittle(t *testing.T) {
 		if c.merged && len(w.dir.Regions) > before*2/3 || !c.merged && w.mergeCopiedBytes > 0 {
 			t.Errorf("%+v: %d of %d regions are left, for copies of %d MiB", c, len(w.dir.Regions), before, w.mergeCopiedBytes>>20)
 		}
+		if !c.merged {
+			var reasons []string
+			for _, d := range w.dir.Regions {
+				x, _ := w.memory.Explain(d.ID)
+				reasons = append(reasons, x.Reasons...)
+			}
+			if !slices.ContainsFunc(reasons, func(r string) bool { return strings.Contains(r, "moving to its stores would copy") }) {
+				t.Errorf("%+v: no explanation names the copies: %q", c, reasons)
+			}
+		}
 	}
 }
 
