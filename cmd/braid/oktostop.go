@@ -25,7 +25,7 @@ func okToStopCommand(f *clientFlags) *cobra.Command {
 would have no quorum without the given stores. A voter counts only if it responds and has caught up.
 Both ends of a running move are considered. The command changes and reserves nothing.
 
-Exit status: 0 yes, 1 no member could be asked, 2 usage error, 3 not now, 4 waiting cannot help.`,
+Exit status: 0 yes, 1 an error, such as an unknown name, 2 usage error, 3 not now, 4 waiting cannot help.`,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if len(names) == 0 {
 				return &config.UsageError{Msg: "usage: " + cmd.UseLine()}
