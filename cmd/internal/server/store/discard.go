@@ -41,18 +41,3 @@ func (s *Store) discardLoop(ctx context.Context, reclaim *time.Timer) {
 		}
 	}
 }
-
-// flushLoop flushes the engine when a replica asks for it.
-func (s *Store) flushLoop(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.wakeups[host.TaskFlush]:
-		}
-		if err := s.cfg.Host.Flush(); err != nil {
-			s.cfg.Fail(err)
-			return
-		}
-	}
-}

@@ -1,0 +1,39 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"braid/cmd/internal/base/task"
+	"braid/region/host"
+)
+
+// flushRetry is how often a postponed flush looks at the engine again.
+const flushRetry = 100 * time.Millisecond
+
+// flushLoop flushes the engine when a replica asks for it.
+func (s *Store) flushLoop(ctx context.Context) {
+	if err := flushOnRequest(ctx, s.wakeups[host.TaskFlush], s.cfg.Engine.Stalled, s.cfg.Host.Flush); err != nil {
+		s.cfg.Fail(err)
+	}
+}
+
+// flushOnRequest postpones flushes while the engine is close to a write stall. Each adds a sublevel to LSM level 0
+// however little it holds, so the write throttle does not limit them. Merges and moves can wait, and clients cannot.
+func flushOnRequest(ctx context.Context, requests <-chan struct{}, stalled func() bool, flush func() error) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-requests:
+		}
+		for stalled() {
+			if task.Sleep(ctx, flushRetry) != nil {
+				return nil
+			}
+		}
+		if err := flush(); err != nil {
+			return err
+		}
+	}
+}
