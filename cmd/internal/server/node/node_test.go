@@ -61,6 +61,7 @@ func TestClusterSizes(t *testing.T) {
 						}
 						return true
 					})
+					c.eventually(n.cfg.Name+" has caught up", n.n.health.CaughtUp) // until then, Status holds its indexes back
 					st, err := pb.NewMaintenanceClient(n.conn).Status(within(t), &pb.StatusRequest{})
 					if err != nil || st.Leader == 0 || st.RaftTerm == 0 || st.RaftIndex == 0 || st.RaftAppliedIndex == 0 {
 						t.Errorf("status of %s: %v, %v", n.cfg.Name, st, err)
