@@ -150,12 +150,22 @@ func (c *caller) measure(call call) cost {
 	defer cancel()
 	do := tc.Value(call.prepare(ctx, c))(t)
 	tc.Must(t, do()) // fills caches, and finds the leaders
+	c.lowerIdle()
 	result := c.repeat(call.name, do)
 	// A call that proposed anything would append an entry on each of three replicas.
 	if !call.writes && result.entries >= 1 {
 		t.Errorf("%s: each of %d reads appended %.1f entries to logs", call.name, result.calls, result.entries)
 	}
 	return result
+}
+
+// lowerIdle samples the idle cluster again. Thousands of regions stay awake for long after their last write, and
+// subtracting that work would hide the cost of later calls.
+func (c *caller) lowerIdle() {
+	used, elapsed := c.store.count(func() { tc.Must(c.store.T, proc.Wait(c.store.T.Context(), time.Second/2)) })
+	if used.cpu.Seconds()/elapsed.Seconds() < 0.75*c.idle.cpu.Seconds()/c.idleFor.Seconds() {
+		c.idle, c.idleFor = c.store.count(func() { tc.Must(c.store.T, proc.Wait(c.store.T.Context(), 2*time.Second)) })
+	}
 }
 
 // repeat makes a call for a second or so, one at a time, and subtracts what the idle cluster would have used.
