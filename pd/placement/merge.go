@@ -42,7 +42,7 @@ func (s *scheduler) inheritRest(left *regionState) {
 func (p *Policy) mergeBytes() float64 { return p.regionBytes() / 4 }
 
 // mergeCopyBytes is what one region fewer is worth in copies. A restore of compressible data makes many regions that
-// are small enough to merge, and copying them all would add half to the work of growth.
+// are small enough to merge, and copying them all would repeat much of the work of growth.
 func (p *Policy) mergeCopyBytes() float64 { return p.mergeBytes() / 4 }
 
 func (p *Policy) mergeKeys() float64 { return p.regionKeys() / 4 }
