@@ -85,7 +85,9 @@ func (v *visited) flood(what string, visit func(ctx context.Context, i int) erro
 	}
 }
 
-// floodPorts connects to each port in turn, and closes the connection after use, half of the time with a reset.
+// floodPorts connects to each port in turn, and ends the connection after use, half of the time with a reset. The
+// other half waits for the node to hang up. The kernel completes connections on its own, so without that wait hundreds
+// could queue up, and the node would rightly refuse those beyond its limit.
 func (v *visited) floodPorts(what string, use func(net.Conn) error) {
 	v.t.Helper()
 	ports := []string{v.Client, v.Peer, v.metrics}
@@ -95,10 +97,12 @@ func (v *visited) floodPorts(what string, use func(net.Conn) error) {
 			return err
 		}
 		defer conn.Close()
+		err = errors.Join(conn.SetDeadline(time.Now().Add(waitMax)), use(conn))
 		if i%2 == 0 {
-			err = conn.(*net.TCPConn).SetLinger(0)
+			return errors.Join(err, conn.(*net.TCPConn).SetLinger(0))
 		}
-		return errors.Join(err, conn.SetDeadline(time.Now().Add(waitMax)), use(conn))
+		_ = conn.(*net.TCPConn).CloseWrite() // the node may be quicker to hang up
+		return errors.Join(err, awaitHangUp(conn))
 	})
 }
 
@@ -215,6 +219,10 @@ func TestRemotePartiesCannotFillTheLog(t *testing.T) {
 // send writes to a connection and waits until the node closes it.
 func send(conn net.Conn, text string) error {
 	_, _ = io.WriteString(conn, text) // the node may be quicker to hang up
+	return awaitHangUp(conn)
+}
+
+func awaitHangUp(conn net.Conn) error {
 	if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
 		return err
 	}
