@@ -181,7 +181,7 @@ peer-cert-allowed-cn: braid-member
 # For emergencies only.
 #standby-accept-outdated-users: false
 
-# Discovery, in place of initial-cluster; see discovery.md.
+# Discovery, in place of initial-cluster; see deployment.md.
 #discovery-srv:
 #discovery-srv-name:
 #discovery-endpoints:

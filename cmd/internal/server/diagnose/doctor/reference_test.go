@@ -23,7 +23,7 @@ const (
 
 <!-- Generated from cmd/internal/server/diagnose/doctor/entries_test.go by: %s -->
 
-This page lists every finding of %s and the [status page](status-page.md). [Troubleshooting](troubleshooting.md) explains how to run the doctor.
+This page lists every finding of %s and the [status page](monitoring.md#status-page). [Troubleshooting](troubleshooting.md) explains how to run the doctor.
 
 Each finding appears here under its code. Scripts can match that, the severity and the area in the fields %s. A finding is *critical* if requests fail or data is at risk, and otherwise a *warning*.
 
