@@ -40,7 +40,7 @@ func ready(cfg *config.Config, lg *zap.Logger, stdout io.Writer) {
 	line := fmt.Sprintf("braid is ready: clients connect to %s", types.URLs(cfg.AdvertiseClientURLs))
 	lg.Info(line)
 	if !logsToStderr(cfg) {
-		fmt.Fprintln(stdout, line)
+		go fmt.Fprintln(stdout, line) // a pipe that nobody reads must delay neither the init system nor a signal
 	}
 	if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
 		lg.Warn("failed to notify systemd for readiness", zap.Error(err))

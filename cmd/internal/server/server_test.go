@@ -10,9 +10,13 @@ import (
 	"os/exec"
 	"os/signal"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"go.uber.org/zap"
 
 	"braid/cmd/internal/base/config"
 )
@@ -166,6 +170,38 @@ func TestSecondSignal(t *testing.T) {
 	if got := cmd.ProcessState.ExitCode(); got != 1 || !strings.Contains(stderr.String(), "cut short by a second signal") {
 		t.Errorf("status %d\n%s", got, stderr.String())
 	}
+}
+
+// blockedWriter is a pipe that nobody reads until release is closed.
+type blockedWriter struct {
+	release <-chan struct{}
+	lines   chan<- string
+}
+
+func (w blockedWriter) Write(b []byte) (int, error) {
+	<-w.release
+	w.lines <- string(b)
+	return len(b), nil
+}
+
+func TestBlockedStdoutDoesNotDelayReadiness(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Setenv("NOTIFY_SOCKET", "")
+		release, lines := make(chan struct{}), make(chan string, 1)
+		var returned atomic.Bool
+		go func() {
+			ready(&config.Config{LogOutputs: []string{"braid.log"}}, zap.NewNop(), blockedWriter{release, lines})
+			returned.Store(true)
+		}()
+		synctest.Wait()
+		if !returned.Load() {
+			t.Error("the init system and the signals wait for standard output")
+		}
+		close(release)
+		if line := <-lines; !strings.HasPrefix(line, "braid is ready") {
+			t.Errorf("standard output got %q", line)
+		}
+	})
 }
 
 func TestFullDiskIsExplained(t *testing.T) {
