@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -101,29 +102,40 @@ func (s heardStream) RecvMsg(m any) error {
 	return err
 }
 
+// newPeerDownAfters is how long a peer counts as new, in multiples of DownAfter. A member is added before it listens,
+// and its links come up one by one, so failures and detours cause a warning only if they outlast that time.
+const newPeerDownAfters = 10
+
 // keep opens a stream again and again, with a pause after each failure, and lets use have it.
 func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) error) {
 	pause := p.t.cfg.BackoffMin
 	said, last := "", route.Direct // the failure and the route that were logged last
+	newUntil := time.Now().Add(newPeerDownAfters * p.t.cfg.DownAfter)
 	for attempt := 0; p.ctx.Err() == nil; attempt++ {
 		began := time.Now()
 		c, err := p.connect(method, attempt)
 		for c != nil {
-			said = p.say(method, said, nil)
+			said = p.say(method, said, nil, false)
+			var logging sync.WaitGroup
 			if method == methodFrames && c.route != last {
-				last = c.route
-				p.logRoute(last)
+				logging.Go(func() {
+					if c.outlasts(newUntil) {
+						last = c.route
+						p.logRoute(last)
+					}
+				})
 			}
 			next := make(chan *connection, 1)
 			go func(c *connection) { next <- p.replace(c, method) }(c)
 			err = use(c)
 			c.close()
+			logging.Wait()
 			c = <-next
 		}
 		if p.ctx.Err() != nil {
 			return
 		}
-		said = p.say(method, said, err)
+		said = p.say(method, said, err, time.Now().Before(newUntil))
 		if p.t.cfg.Metrics.Failed != nil && method != methodLink { // a peer on another route has no link
 			p.t.cfg.Metrics.Failed(p.id)
 		}
@@ -143,6 +155,16 @@ func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) 
 	}
 }
 
+// outlasts waits until a time, and returns false if the connection ends earlier.
+func (c *connection) outlasts(t time.Time) bool {
+	select {
+	case <-c.ctx.Done():
+		return !time.Now().Before(t)
+	case <-time.After(time.Until(t)):
+		return true
+	}
+}
+
 func (p *peer) logRoute(r route.Route) {
 	if r == route.Direct {
 		p.t.log.Info("direct connection to a peer restored", zap.Stringer("store", p.id))
@@ -154,7 +176,7 @@ func (p *peer) logRoute(r route.Route) {
 // say logs why there is no stream, once as long as the reason is the same, and returns the reason.
 // Only the stream of frames speaks: the other fails with it. A refusal is an error of the
 // configuration, everything else passes.
-func (p *peer) say(method, said string, err error) string {
+func (p *peer) say(method, said string, err error, isNew bool) string {
 	what := ""
 	if err != nil {
 		what = status.Convert(err).Message()
@@ -171,6 +193,10 @@ func (p *peer) say(method, said string, err error) string {
 			f(p.id, err)
 		}
 	}
+	expected := isNew && (status.Code(err) == codes.Unavailable || status.Code(err) == codes.Canceled)
+	if expected {
+		what = "new: " + what // so that the same reason is logged again as a warning
+	}
 	if what == said {
 		return what
 	}
@@ -183,6 +209,8 @@ func (p *peer) say(method, said string, err error) string {
 		p.t.log.Error("refusing a peer that runs a release before 0.8; upgrade it", zap.Stringer("store", p.id))
 	case errors.Is(err, ErrWrongPeer):
 		p.t.log.Error("peer URL leads to another node; retrying until DNS or the URL is corrected", zap.Stringer("store", p.id), zap.Error(err))
+	case expected:
+		p.t.log.Info("waiting for a peer", zap.Stringer("store", p.id), zap.Error(err))
 	default:
 		p.t.log.Warn("peer is unreachable", zap.Stringer("store", p.id), zap.Error(err))
 	}

@@ -195,7 +195,7 @@ func say(pattern string, nodes ...int) step {
 }
 
 // listening waits until a node without peers uses its peer port.
-func listening(node int) step { return say("peer is unreachable", node) }
+func listening(node int) step { return say("waiting for a peer|peer is unreachable", node) }
 
 // contacted waits until the members have refused or admitted a node.
 func contacted(node int) step { return say(unreached+"|"+proc.ReadyLine, node) }
