@@ -164,8 +164,8 @@ func noteRefusedCopies(waits []placement.Wait, status *adminpb.SchedulerStatusRe
 	for i, w := range waits {
 		switch {
 		case w.Reason != placement.WaitCopying && w.Reason != placement.WaitQueued:
-		case status == nil:
-			waits[i].Reason += ", unless it lacks disk space; the scheduler does not respond"
+		case status == nil: // as for a moment after each change of the placement group's leader
+			waits[i].Reason += ", unless it lacks disk space, which is not known at the moment"
 		case slices.ContainsFunc(status.Stores, func(st *adminpb.StoreLoad) bool { return st.Id == uint64(w.Store) && st.RefusesCopies }):
 			waits[i].Reason = placement.WaitNoSpace
 		}

@@ -110,3 +110,16 @@ func TestSchedulerRequestsSayWhyTheyFail(t *testing.T) {
 		expect(admin.ErrRefused, "a single-group cluster has no scheduler")
 	})
 }
+
+// A removal moves the leadership of the placement group, and the new leader takes a moment to start its scheduler.
+func TestWaitsBlameNoSchedulerDuringALeaderChange(t *testing.T) {
+	c := newCluster(t)
+	for _, leader := range []raftid.StoreID{0, 2} {
+		c.pd.leader = leader
+		waits := []placement.Wait{{Reason: placement.WaitCopying}}
+		noteRefusedCopies(waits, c.services[1].askSchedulerOnce(t.Context()))
+		if got, want := waits[0].Reason, "copying data, unless it lacks disk space, which is not known at the moment"; got != want {
+			t.Errorf("with leader %d: got %q, want %q", leader, got, want)
+		}
+	}
+}
