@@ -172,7 +172,9 @@ func (s *scheduler) splitRegions() {
 			s.splitBySize(r, "size")
 		case s.policy.SplitBytes > 0 && float64(r.keys) > s.policy.regionKeys() && s.canSplit(r, bySize):
 			s.start(r, Operator{Kind: SplitRegion, from: r.leader, byKeys: true, Reason: "keys"})
-		case s.outgrowsMove(r):
+		case s.outgrowsMove(r) && s.tick >= r.splitAfter:
+			r.splitPause = min(max(1, 2*r.splitPause), retryTicks)
+			r.splitAfter = s.tick + r.splitPause
 			// It is no operator, because the move goes on. The epoch makes a repeated request harmless.
 			req := &statspb.SplitRequest{Region: uint64(r.ID), Epoch: r.Epoch, ByKeys: r.bytes <= s.policy.SplitBytes}
 			s.round.Splits = append(s.round.Splits, Split{r.reportedLeader().id, req})

@@ -144,3 +144,27 @@ func TestRegionSplitsWhileTheSchedulerMovesIt(t *testing.T) {
 		})
 	}
 }
+
+func TestSplitDuringAMoveBacksOff(t *testing.T) {
+	w := newWorld(t, 4, 1, simRegion{bytes: 100 << 20})
+	w.policy.RepairAfter, w.copyRate = 5*time.Second, 1<<10
+	w.down[3] = true
+	w.advance(20 * time.Second)
+	w.regions[first].bytes = 2 * defaultSplitBytes
+	var pauses []time.Duration
+	w.awaitSplit()
+	for range 5 {
+		last := w.memory.scheduler.now
+		w.awaitSplit()
+		pauses = append(pauses, (w.memory.scheduler.now-last)/w.policy.Interval)
+	}
+	if want := []time.Duration{1, 2, 4, 8, 16}; !slices.Equal(pauses, want) {
+		t.Errorf("the requests are %d ticks apart, want %d", pauses, want)
+	}
+	w.splitOnce()
+	w.regions[first].bytes = 2 * defaultSplitBytes
+	split := w.now
+	if w.awaitSplit(); w.now-split > staleTicks*w.policy.Interval {
+		t.Errorf("after a split, the next request waited for %v", w.now-split)
+	}
+}

@@ -119,9 +119,19 @@ type regionState struct {
 	leftAt         time.Duration // at this time
 	transferAfter  int           // a tick
 	unsplit        [numSplitCauses]*failedSplit
+	// During a move, a split is requested again at the tick splitAfter, which is splitPause after the last request.
+	splitAfter, splitPause int
 }
 
 func (r *regionState) sized() bool { return r.sizeEpoch >= r.spanEpoch }
+
+func (r *regionState) hasLiveQuorum() bool {
+	live := 0
+	for _, st := range r.voters {
+		live += boolToInt(st.alive)
+	}
+	return live >= membership.Quorum(len(r.voters))
+}
 
 // measured reports whether a region's leader, size and load are known.
 func (s *scheduler) measured(r *regionState) bool {
@@ -250,6 +260,7 @@ func (s *scheduler) trackRegions() {
 			r.spanTick, r.spanEpoch, r.changedAt, r.sum, r.clusterSum = s.tick, d.Epoch, s.now, Load{}, 0
 			r.scoredLoad = Load{}
 			clear(r.unsplit[:])
+			r.splitAfter, r.splitPause = 0, 0
 		}
 		s.trackPeers(r, d, want)
 		r.readReports()
