@@ -31,7 +31,10 @@ func schedulerCommand() *cobra.Command {
 		}
 	}
 	cmd := group("scheduler", "show, pause and resume automatic placement, and set the number of replicas",
-		&cobra.Command{Use: "status", Short: "show the stores' size and load, and hot spots", Args: exactArgs(0), RunE: withSchedulerStatus(&f, printScheduler)},
+		&cobra.Command{Use: "status", Short: "show the stores' size and load, and hot spots", Args: exactArgs(0), RunE: withSchedulerStatus(&f, printScheduler),
+			Long: "Show the stores' size and load, and hot spots. UTILIZATION is the resource that a store has used most over the\n" +
+				"last five seconds: cpu, disk, link, or the worker of its busiest region. Load is a reason to move or split\n" +
+				"regions only while a store is under PRESSURE, which begins at 60% and ends below 45%."},
 		&cobra.Command{Use: "pause", Short: "start no repair, split, merge or balancing until resumed", Args: exactArgs(0), RunE: setPaused(true),
 			Long: "Start no repair, split, merge or balancing until resumed, also after restarts. Running operators\n" +
 				"finish. Membership changes, drains and manual requests are still carried out."},
@@ -117,6 +120,31 @@ func printOperators(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	return printSchedulerSummary(w, st)
 }
 
+type utilization struct {
+	CPU           float64 `json:"cpu"`
+	Disk          float64 `json:"disk"`
+	Link          float64 `json:"link"`
+	Worker        float64 `json:"worker"`
+	UnderPressure bool    `json:"underPressure"`
+}
+
+func utilizationFrom(u *adminpb.Utilization) *utilization {
+	if u == nil {
+		return nil
+	}
+	return &utilization{u.Cpu, u.Disk, u.Link, u.Worker, u.UnderPressure}
+}
+
+// columns names the resource that is used most. u is nil if it is unknown.
+func (u *utilization) columns() []string {
+	if u == nil {
+		return []string{"-", "-"}
+	}
+	names, shares := []string{"cpu", "disk", "link", "worker"}, []float64{u.CPU, u.Disk, u.Link, u.Worker}
+	most := slices.Max(shares)
+	return []string{fmt.Sprintf("%s:%.0f%%", names[slices.Index(shares, most)], 100*most), fmt.Sprint(u.UnderPressure)}
+}
+
 func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusResponse, n storeNames) error {
 	type store struct {
 		memberJSON
@@ -129,6 +157,7 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 		LeaderLoad  float64           `json:"leaderLoad"`
 		Incoming    *copying.Incoming `json:"incoming,omitempty"`
 		ClientLoad  *float64          `json:"clientLoad,omitempty"`
+		Utilization *utilization      `json:"utilization,omitempty"`
 	}
 	type hotSpot struct {
 		Region uint64  `json:"region"`
@@ -146,8 +175,9 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	var rows [][]string
 	slices.SortStableFunc(st.Stores, func(a, b *adminpb.StoreLoad) int { return cmp.Compare(n.of(a.Id), n.of(b.Id)) })
 	for _, s := range st.Stores {
+		used := utilizationFrom(s.Utilization)
 		out.Stores = append(out.Stores, store{newMemberJSON(s.Id, n[s.Id]), s.Zone, s.State, s.DiskShare, s.Bytes, s.Leaders, s.ReplicaLoad, s.LeaderLoad,
-			copying.IncomingFrom(s.Incoming), s.ClientLoad})
+			copying.IncomingFrom(s.Incoming), s.ClientLoad, used})
 		row := []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), humanize.IBytes(s.Bytes),
 			fmt.Sprint(s.Leaders), fmt.Sprintf("%.0f/s", s.ReplicaLoad), fmt.Sprintf("%.0f/s", s.LeaderLoad)}
 		if st.Progress != nil {
@@ -157,7 +187,7 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 		if s.ClientLoad != nil {
 			clients = fmt.Sprintf("%.0f/s", *s.ClientLoad)
 		}
-		rows = append(rows, append(row, clients))
+		rows = append(rows, slices.Concat(row, []string{clients}, used.columns()))
 	}
 	for _, h := range st.HotSpots {
 		out.HotSpots = append(out.HotSpots, hotSpot{h.Region, h.Reason, h.Key, h.Load})
@@ -169,7 +199,7 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	if st.Progress != nil {
 		header += incomingHeader
 	}
-	if err := table(w, header+" CLIENT-LOAD", rows); err != nil {
+	if err := table(w, header+" CLIENT-LOAD UTILIZATION PRESSURE", rows); err != nil {
 		return err
 	}
 	return printSchedulerSummary(w, st)

@@ -107,7 +107,7 @@ func drainProgress(st *adminpb.ClusterStatusResponse, id uint64) string {
 
 // copyProgress is the end of a progress line, or "" if nothing is known to be left.
 func copyProgress(st *adminpb.ClusterStatusResponse) string {
-	if st.Progress.GetLeft().GetCopies() == 0 {
+	if !copying.Unfinished(st.Progress) {
 		return ""
 	}
 	return "; " + copying.From(st.Progress).Summary

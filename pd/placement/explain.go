@@ -27,9 +27,16 @@ type StoreStatus struct {
 	DiskShare               float64
 	Bytes, Leaders          uint64
 	ReplicaLoad, LeaderLoad float64
-	ClientLoad              *float64 // nil without recent statistics
-	RefusesCopies           bool     // for lack of disk space
+	ClientLoad              *float64     // nil without recent statistics
+	Utilization             *Utilization // likewise
+	RefusesCopies           bool         // for lack of disk space
 	Incoming                Backlog
+}
+
+// Utilization is the share of each resource that a store has used over its last reports.
+type Utilization struct {
+	CPU, Disk, Link, Worker float64
+	UnderPressure           bool
 }
 
 // HotSpot is a busy region that no split would relieve.
@@ -80,7 +87,7 @@ func (m *Memory) Status() (Status, bool) {
 		status.Stores = append(status.Stores, StoreStatus{
 			ID: st.id, Zone: st.zoneName, State: st.state(), DiskShare: st.usedShare(), Bytes: sizes[st], Leaders: uint64(st.held[leaderCount]),
 			ReplicaLoad: replicaLoads[st], LeaderLoad: leaderLoads[st], RefusesCopies: st.refusesCopies,
-			Incoming: incoming[st.id], ClientLoad: st.reportedClientLoad(),
+			Incoming: incoming[st.id], ClientLoad: st.reportedClientLoad(), Utilization: st.reportedUtilization(),
 		})
 	}
 	return status, true
@@ -91,6 +98,14 @@ func (st *storeState) reportedClientLoad() *float64 {
 		return nil
 	}
 	return new(st.clients.rate)
+}
+
+func (st *storeState) reportedUtilization() *Utilization {
+	if !st.usable() {
+		return nil
+	}
+	u := st.pressure.mean()
+	return &Utilization{u[cpuResource], u[diskResource], u[linkResource], u[workerResource], st.pressure.on}
 }
 
 // recent reports whether a failure is still worth showing. While its cause lasts, retries renew it.
@@ -174,8 +189,10 @@ func (e *explainer) activity() {
 		e.add("running: %s", e.describe(r.operator))
 	case !r.regular:
 		e.add("a requested move, merge, drain or membership change comes first")
-	case r.leader == nil:
+	case r.leader == nil && !r.hasLiveQuorum():
 		e.add("no store reports that it leads the region; nothing can change without a quorum")
+	case r.leader == nil:
+		e.add("no store has reported yet that it leads the region; changes wait for that")
 	case !e.measured(r) || !e.settled():
 		e.add("balancing waits for the statistics of %d region(s)", e.unsettled)
 	}
@@ -228,6 +245,8 @@ func (e *explainer) replicas() {
 	switch {
 	case !slices.ContainsFunc(e.stores, func(st *storeState) bool { return st.staying && !slices.Contains(r.voters, st) }):
 		e.add("every store has a replica")
+	case e.warmingUp():
+		e.add("the scheduler has just started, and waits for the stores' statistics")
 	case e.target(r, nil, diskAccepts) == nil:
 		e.add("the other stores are down, stalled, or over %.0f%% full", 100*diskAccepts)
 	default:

@@ -124,12 +124,13 @@ func (m *Memory) Observe(reports []pdpb.GroupReport) {
 // planner is the state of one round.
 type planner struct {
 	*layout
-	memory  *Memory
-	now     time.Duration
-	filling map[raftid.StoreID]float64 // in copy weights
-	polls   map[raftid.StoreID][]raftid.GroupID
-	fills   map[learnerID]fill
-	pending map[copyID]bool
+	memory     *Memory
+	now        time.Duration
+	filling    map[raftid.StoreID]float64 // in copy weights
+	polls      map[raftid.StoreID][]raftid.GroupID
+	fills      map[learnerID]fill
+	pending    map[copyID]bool
+	promotions map[copyID]bool
 	// comparing are the groups whose reports showed a comparison in this round.
 	comparing []raftid.GroupID
 	round     Round
@@ -146,7 +147,7 @@ func Plan(v View, memory *Memory, now time.Duration) Round {
 	if s != nil {
 		s.run(v, now, &p.round)
 	}
-	p.layout, p.pending = newLayout(v), map[copyID]bool{}
+	p.layout, p.pending, p.promotions = newLayout(v), map[copyID]bool{}, map[copyID]bool{}
 	p.follow(s)
 	p.reports = memory.reports
 	if memory.issued == nil {
@@ -167,7 +168,7 @@ func Plan(v View, memory *Memory, now time.Duration) Round {
 		p.group(g)
 	}
 	if s != nil {
-		s.copies.endRound(p.pending, p.round.Waits)
+		s.copies.endRound(p.pending, p.promotions, p.round.Waits)
 	}
 	p.merges(v)
 	for i := range p.dir.Cluster.Members {

@@ -177,3 +177,19 @@ func TestLightSwingingLoadMovesNothing(t *testing.T) {
 		w.expectQuiet(20 * time.Second)
 	}
 }
+
+func TestStatusHasTheUtilization(t *testing.T) {
+	w := newWorld(t, 4, 1, simRegion{})
+	w.store(1).Cpu, w.store(1).DiskBusy, w.store(1).LinkBusy, w.store(1).WorkerBusy = 0.5, 0.75, 0.25, 0.125
+	w.store(2).Cpu, w.down[4] = 0.5, true
+	w.advance(2 * pressureReports * w.policy.Interval)
+	status, _ := w.memory.Status()
+	for i, want := range []Utilization{{0.5, 0.75, 0.25, 0.125, true}, {CPU: 0.5}} {
+		if got := status.Stores[i].Utilization; got == nil || *got != want {
+			t.Errorf("store %d: got %+v, want %+v", i+1, got, want)
+		}
+	}
+	if got := status.Stores[3].Utilization; got != nil {
+		t.Errorf("a store that is down has %+v", got)
+	}
+}

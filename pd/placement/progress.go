@@ -22,12 +22,17 @@ type Backlog struct{ Copies, Bytes uint64 }
 // counts once it is complete.
 type Progress struct {
 	Left Backlog
+	// Nonvoting is the number of replicas that have been copied and have yet to become voters, mostly because the
+	// replicas of their regions are being compared.
+	Nonvoting int
 	// Copied is the bytes since this run of copies began, or since the placement group elected its leader.
 	Copied         uint64
 	BytesPerSecond float64
 	TimeLeft       time.Duration // zero if unknown
 	// Balanced is set if nothing is left, all stores are up, and they are within the tolerance of their shares.
 	Balanced bool
+	// EmptyStores is set with Balanced. It counts the stores that have no replica because there is so little data.
+	EmptyStores int
 }
 
 type copyID struct {
@@ -36,15 +41,17 @@ type copyID struct {
 }
 
 // copyTotals are sums of finished copies. work includes the fixed cost of each, so that empty regions have a rate too.
-type copyTotals struct{ bytes, work float64 }
+// promoted is the work of those that have become voters.
+type copyTotals struct{ bytes, work, promoted float64 }
 
 // copyLedger follows the copies that the planner's goals need.
 type copyLedger struct {
-	pending map[copyID]bool // as of the last round
-	blocked bool            // a group had no store for a replica in that round
-	done    copyTotals      // in this run
-	history []copyTotals    // done at each of the run's last rateTicks
-	idle    int             // consecutive ticks without a pending copy
+	pending    map[copyID]bool // as of the last round
+	promotions map[copyID]bool // the replicas that had yet to become voters in that round, whether copied or not
+	blocked    bool            // a group had no store for a replica in that round
+	done       copyTotals      // in this run
+	history    []copyTotals    // done at each of the run's last rateTicks
+	idle       int             // consecutive ticks without a pending copy or promotion
 }
 
 // trackCopies carries the copies that a region's goal still needs into this round.
@@ -67,24 +74,32 @@ func (p *planner) trackCopies(g *pdpb.Descriptor, o *goal) {
 			p.pending[id] = true
 		}
 	}
+	for _, store := range o.voters {
+		id := copyID{g.ID, store}
+		if peer, present := g.PeerOn(store); !present || peer.Role == pdpb.Learner {
+			p.promotions[id] = true
+		} else if s.copies.promotions[id] {
+			s.copies.done.promoted += copyWork(Backlog{1, s.region(g.ID).bytes})
+		}
+	}
 }
 
-// endRound replaces the pending copies by those of a round.
-func (l *copyLedger) endRound(pending map[copyID]bool, waits []Wait) {
-	l.pending = pending
+// endRound replaces the pending copies and promotions by those of a round.
+func (l *copyLedger) endRound(pending, promotions map[copyID]bool, waits []Wait) {
+	l.pending, l.promotions = pending, promotions
 	l.blocked = slices.ContainsFunc(waits, func(w Wait) bool { return w.Reason == WaitNoStore })
 }
 
 // tick takes a sample for the rate, or ends the run.
 func (l *copyLedger) tick() {
 	l.idle++
-	if len(l.pending) > 0 {
+	if len(l.pending)+len(l.promotions) > 0 {
 		l.idle = 0
 	}
 	if l.idle >= pauseTicks {
 		l.done = copyTotals{}
 	}
-	if len(l.pending) == 0 && l.done == (copyTotals{}) {
+	if l.idle > 0 && l.done == (copyTotals{}) {
 		l.history = nil
 		return
 	}
@@ -103,12 +118,21 @@ func (s *scheduler) progress() (Progress, map[raftid.StoreID]Backlog) {
 		byStore[store] = Backlog{byStore[store].Copies + b.Copies, byStore[store].Bytes + b.Bytes}
 		p.Left = Backlog{p.Left.Copies + b.Copies, p.Left.Bytes + b.Bytes}
 	}
-	for id := range s.copies.pending {
-		b := Backlog{Copies: 1}
+	backlogOf := func(id copyID) Backlog {
 		if r := s.regionByID[id.group]; r != nil {
-			b.Bytes = r.bytes
+			return Backlog{1, r.bytes}
 		}
-		add(id.store, b)
+		return Backlog{Copies: 1}
+	}
+	for id := range s.copies.pending {
+		add(id.store, backlogOf(id))
+	}
+	var nonvotingWork float64
+	for id := range s.copies.promotions {
+		if !s.copies.pending[id] {
+			p.Nonvoting++
+			nonvotingWork += copyWork(backlogOf(id))
+		}
 	}
 	var all Backlog
 	for _, r := range s.regions {
@@ -126,15 +150,23 @@ func (s *scheduler) progress() (Progress, map[raftid.StoreID]Backlog) {
 			add(st.id, Backlog{uint64(part * float64(all.Copies)), uint64(part * float64(all.Bytes))})
 		}
 	}
-	if n := len(s.copies.history); n > 1 && p.Left.Copies > 0 {
+	finished := p.Left.Copies == 0 && p.Nonvoting == 0
+	if n := len(s.copies.history); n > 1 && !finished {
 		first, last := s.copies.history[0], s.copies.history[n-1]
 		period := time.Duration(n-1) * s.policy.Interval
 		p.BytesPerSecond = (last.bytes - first.bytes) / period.Seconds()
-		if work := last.work - first.work; work > 0 {
-			p.TimeLeft = time.Duration(float64(period) * copyWork(p.Left) / work)
+		left, done := copyWork(p.Left), last.work-first.work
+		if p.Nonvoting > 0 { // comparisons can be slower than copies, and then set the pace
+			left, done = left+nonvotingWork, last.promoted-first.promoted
+		}
+		if done > 0 {
+			p.TimeLeft = time.Duration(float64(period) * left / done)
 		}
 	}
-	p.Balanced = p.Left.Copies == 0 && s.atRest()
+	p.Balanced = finished && s.atRest()
+	for _, st := range s.usableStores() {
+		p.EmptyStores += boolToInt(p.Balanced && len(st.regions) == 0 && s.deviation(st, replicaBytes) >= -startBand)
+	}
 	return p, byStore
 }
 

@@ -62,6 +62,45 @@ func TestProgressOfCopies(t *testing.T) {
 	}
 }
 
+// Stores compare one region at a time, which can take longer than its copy.
+func TestTimeLeftIncludesComparisons(t *testing.T) {
+	const comparison = 5 * time.Second
+	w := newWorld(t, 4, 80, simRegion{bytes: 240 << 20})
+	ends, last := map[*simRegion]time.Duration{}, time.Duration(0)
+	w.comparing = func(x *simRegion) bool {
+		if x.copiedAt == 0 || w.now < x.copiedAt {
+			return false
+		}
+		if ends[x] == 0 {
+			last = max(last, w.now) + comparison
+			ends[x] = last
+		}
+		return w.now < ends[x]
+	}
+	w.advance(10 * time.Second)
+	w.expect(pdpb.Command{Kind: pdpb.DrainMember, Member: 4}, nil)
+	w.advance(time.Minute)
+	copying, copyingAt := w.progress(), w.now
+	for w.progress().Left.Copies > 0 && w.now < time.Hour {
+		w.advance(time.Second)
+	}
+	copied, copiedAt := w.progress(), w.now
+	if copying.Left.Copies == 0 || copied.Nonvoting == 0 || copied.Balanced {
+		t.Errorf("while copying: %+v; afterwards: %+v", copying, copied)
+	}
+	for w.now < last {
+		w.advance(time.Second)
+	}
+	for at, p := range map[time.Duration]Progress{copyingAt: copying, copiedAt: copied} {
+		if took := w.now - at; math.Abs(p.TimeLeft.Seconds()/took.Seconds()-1) > 0.25 {
+			t.Errorf("the drain took another %v after %+v", took, p)
+		}
+	}
+	if w.advance(10 * time.Second); !w.progress().Balanced {
+		t.Errorf("at the end: %+v", w.progress())
+	}
+}
+
 func TestStuckCopiesHaveNoTimeLeft(t *testing.T) {
 	w := newWorld(t, 3, 10, simRegion{bytes: 100 << 20})
 	w.slow[4] = true
@@ -75,6 +114,16 @@ func TestStuckCopiesHaveNoTimeLeft(t *testing.T) {
 	w.advance(time.Minute)
 	if after, _ := w.memory.Status(); status.Stores[3].Bytes != 0 || after.Stores[3].Bytes != 1000<<20 {
 		t.Errorf("the learner had %d bytes, and then %d", status.Stores[3].Bytes, after.Stores[3].Bytes)
+	}
+}
+
+func TestProgressCountsStoresThatStayEmpty(t *testing.T) {
+	for regions, empty := range map[int]int{1: 4, 7: 0} {
+		w := newWorld(t, 7, regions, simRegion{bytes: 1 << 20})
+		w.advance(time.Minute)
+		if p := w.progress(); p != (Progress{Balanced: true, EmptyStores: empty}) {
+			t.Errorf("%d region(s): %+v", regions, p)
+		}
 	}
 }
 

@@ -24,6 +24,28 @@ func (w *world) expectReason(region raftid.GroupID, want string) {
 	}
 }
 
+func TestExplanationAssumesNoFailure(t *testing.T) {
+	w := newWorld(t, 4, 1, simRegion{bytes: 1 << 20})
+	expectNone := func(when string, claims ...string) {
+		t.Helper()
+		x, _ := w.memory.Explain(first)
+		for _, claim := range claims {
+			if got := strings.Join(x.Reasons, "\n"); strings.Contains(got, claim) {
+				t.Errorf("%s, the explanation has %q:\n%s", when, claim, got)
+			}
+		}
+	}
+	w.carryOut(w.plan())
+	expectNone("before the first statistics", "quorum", "are down")
+	w.electing = true
+	w.advance(3 * w.policy.Interval)
+	expectNone("during an election", "quorum")
+	w.down[2], w.down[3], w.down[4] = true, true, true
+	w.advance(3 * w.policy.Interval)
+	w.expectReason(first, "nothing can change without a quorum")
+	w.expectReason(first, "the other stores are down")
+}
+
 func TestLoadSpreadsWithinAMinute(t *testing.T) {
 	for _, stores := range []int{4, 6, 9} {
 		for _, load := range []Load{{Writes: 20000}, {Reads: 20000}, {Leases: 20000}} {

@@ -335,6 +335,8 @@ type CopyProgress struct {
 	BytesPerSecond float64                `protobuf:"fixed64,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"` // over the last minute
 	SecondsLeft    float64                `protobuf:"fixed64,4,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`            // 0 if unknown
 	Balanced       bool                   `protobuf:"varint,5,opt,name=balanced,proto3" json:"balanced,omitempty"`                                      // nothing is left, all stores are up, and each is near its share
+	Nonvoting      uint64                 `protobuf:"varint,6,opt,name=nonvoting,proto3" json:"nonvoting,omitempty"`                                    // replicas that have been copied and have yet to become voters; seconds_left includes them
+	EmptyStores    uint64                 `protobuf:"varint,7,opt,name=empty_stores,json=emptyStores,proto3" json:"empty_stores,omitempty"`             // if balanced: those without a replica, because there is too little data to spread
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -402,6 +404,20 @@ func (x *CopyProgress) GetBalanced() bool {
 		return x.Balanced
 	}
 	return false
+}
+
+func (x *CopyProgress) GetNonvoting() uint64 {
+	if x != nil {
+		return x.Nonvoting
+	}
+	return 0
+}
+
+func (x *CopyProgress) GetEmptyStores() uint64 {
+	if x != nil {
+		return x.EmptyStores
+	}
+	return 0
 }
 
 // Backlog is the replicas that remain to be copied. Those that balancing has yet to choose are estimated.
@@ -640,6 +656,7 @@ type StoreLoad struct {
 	RefusesCopies bool                   `protobuf:"varint,9,opt,name=refuses_copies,json=refusesCopies,proto3" json:"refuses_copies,omitempty"` // for lack of disk space
 	Incoming      *Backlog               `protobuf:"bytes,10,opt,name=incoming,proto3" json:"incoming,omitempty"`
 	ClientLoad    *float64               `protobuf:"fixed64,11,opt,name=client_load,json=clientLoad,proto3,oneof" json:"client_load,omitempty"` // requests per second of its own clients; absent if unknown
+	Utilization   *Utilization           `protobuf:"bytes,12,opt,name=utilization,proto3" json:"utilization,omitempty"`                         // absent if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -751,6 +768,90 @@ func (x *StoreLoad) GetClientLoad() float64 {
 	return 0
 }
 
+func (x *StoreLoad) GetUtilization() *Utilization {
+	if x != nil {
+		return x.Utilization
+	}
+	return nil
+}
+
+// Utilization is the share of each resource that a store has used over its last five reports, from 0 to 1.
+type Utilization struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cpu           float64                `protobuf:"fixed64,1,opt,name=cpu,proto3" json:"cpu,omitempty"`
+	Disk          float64                `protobuf:"fixed64,2,opt,name=disk,proto3" json:"disk,omitempty"`
+	Link          float64                `protobuf:"fixed64,3,opt,name=link,proto3" json:"link,omitempty"`
+	Worker        float64                `protobuf:"fixed64,4,opt,name=worker,proto3" json:"worker,omitempty"` // of its busiest region
+	UnderPressure bool                   `protobuf:"varint,5,opt,name=under_pressure,json=underPressure,proto3" json:"under_pressure,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Utilization) Reset() {
+	*x = Utilization{}
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Utilization) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Utilization) ProtoMessage() {}
+
+func (x *Utilization) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Utilization.ProtoReflect.Descriptor instead.
+func (*Utilization) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Utilization) GetCpu() float64 {
+	if x != nil {
+		return x.Cpu
+	}
+	return 0
+}
+
+func (x *Utilization) GetDisk() float64 {
+	if x != nil {
+		return x.Disk
+	}
+	return 0
+}
+
+func (x *Utilization) GetLink() float64 {
+	if x != nil {
+		return x.Link
+	}
+	return 0
+}
+
+func (x *Utilization) GetWorker() float64 {
+	if x != nil {
+		return x.Worker
+	}
+	return 0
+}
+
+func (x *Utilization) GetUnderPressure() bool {
+	if x != nil {
+		return x.UnderPressure
+	}
+	return false
+}
+
 // HotSpot is a busy region that no split would relieve.
 type HotSpot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -764,7 +865,7 @@ type HotSpot struct {
 
 func (x *HotSpot) Reset() {
 	*x = HotSpot{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[11]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +877,7 @@ func (x *HotSpot) String() string {
 func (*HotSpot) ProtoMessage() {}
 
 func (x *HotSpot) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[11]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +890,7 @@ func (x *HotSpot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotSpot.ProtoReflect.Descriptor instead.
 func (*HotSpot) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HotSpot) GetRegion() uint64 {
@@ -829,7 +930,7 @@ type ExplainRegionRequest struct {
 
 func (x *ExplainRegionRequest) Reset() {
 	*x = ExplainRegionRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[12]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +942,7 @@ func (x *ExplainRegionRequest) String() string {
 func (*ExplainRegionRequest) ProtoMessage() {}
 
 func (x *ExplainRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[12]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +955,7 @@ func (x *ExplainRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRegionRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{12}
+	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExplainRegionRequest) GetKey() []byte {
@@ -882,7 +983,7 @@ type ExplainRegionResponse struct {
 
 func (x *ExplainRegionResponse) Reset() {
 	*x = ExplainRegionResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[13]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -894,7 +995,7 @@ func (x *ExplainRegionResponse) String() string {
 func (*ExplainRegionResponse) ProtoMessage() {}
 
 func (x *ExplainRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[13]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -907,7 +1008,7 @@ func (x *ExplainRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRegionResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{13}
+	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExplainRegionResponse) GetRegion() uint64 {
@@ -990,7 +1091,7 @@ type HoldRegionRequest struct {
 
 func (x *HoldRegionRequest) Reset() {
 	*x = HoldRegionRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[14]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1103,7 @@ func (x *HoldRegionRequest) String() string {
 func (*HoldRegionRequest) ProtoMessage() {}
 
 func (x *HoldRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[14]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1116,7 @@ func (x *HoldRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRegionRequest.ProtoReflect.Descriptor instead.
 func (*HoldRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{14}
+	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HoldRegionRequest) GetRegion() uint64 {
@@ -1033,7 +1134,7 @@ type HoldRegionResponse struct {
 
 func (x *HoldRegionResponse) Reset() {
 	*x = HoldRegionResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[15]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1045,7 +1146,7 @@ func (x *HoldRegionResponse) String() string {
 func (*HoldRegionResponse) ProtoMessage() {}
 
 func (x *HoldRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[15]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1058,7 +1159,7 @@ func (x *HoldRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRegionResponse.ProtoReflect.Descriptor instead.
 func (*HoldRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{15}
+	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{16}
 }
 
 // ReplicaRoomRequest asks the scheduler, between nodes, whether so many replicas of each region would fit.
@@ -1072,7 +1173,7 @@ type ReplicaRoomRequest struct {
 
 func (x *ReplicaRoomRequest) Reset() {
 	*x = ReplicaRoomRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[16]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1185,7 @@ func (x *ReplicaRoomRequest) String() string {
 func (*ReplicaRoomRequest) ProtoMessage() {}
 
 func (x *ReplicaRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[16]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1198,7 @@ func (x *ReplicaRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRoomRequest.ProtoReflect.Descriptor instead.
 func (*ReplicaRoomRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{16}
+	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReplicaRoomRequest) GetReplicas() uint32 {
@@ -1126,7 +1227,7 @@ type ReplicaRoomResponse struct {
 
 func (x *ReplicaRoomResponse) Reset() {
 	*x = ReplicaRoomResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[17]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1138,7 +1239,7 @@ func (x *ReplicaRoomResponse) String() string {
 func (*ReplicaRoomResponse) ProtoMessage() {}
 
 func (x *ReplicaRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[17]
+	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1151,7 +1252,7 @@ func (x *ReplicaRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRoomResponse.ProtoReflect.Descriptor instead.
 func (*ReplicaRoomResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{17}
+	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReplicaRoomResponse) GetKnown() bool {
@@ -1203,13 +1304,15 @@ const file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\thot_spots\x18\x05 \x03(\v2\x17.braid.admin.v1.HotSpotR\bhotSpots\x12'\n" +
 	"\x0fregion_replicas\x18\x06 \x01(\rR\x0eregionReplicas\x12*\n" +
 	"\x05waits\x18\a \x03(\v2\x14.braid.admin.v1.WaitR\x05waits\x128\n" +
-	"\bprogress\x18\b \x01(\v2\x1c.braid.admin.v1.CopyProgressR\bprogress\"\xc7\x01\n" +
+	"\bprogress\x18\b \x01(\v2\x1c.braid.admin.v1.CopyProgressR\bprogress\"\x88\x02\n" +
 	"\fCopyProgress\x12+\n" +
 	"\x04left\x18\x01 \x01(\v2\x17.braid.admin.v1.BacklogR\x04left\x12!\n" +
 	"\fbytes_copied\x18\x02 \x01(\x04R\vbytesCopied\x12(\n" +
 	"\x10bytes_per_second\x18\x03 \x01(\x01R\x0ebytesPerSecond\x12!\n" +
 	"\fseconds_left\x18\x04 \x01(\x01R\vsecondsLeft\x12\x1a\n" +
-	"\bbalanced\x18\x05 \x01(\bR\bbalanced\"7\n" +
+	"\bbalanced\x18\x05 \x01(\bR\bbalanced\x12\x1c\n" +
+	"\tnonvoting\x18\x06 \x01(\x04R\tnonvoting\x12!\n" +
+	"\fempty_stores\x18\a \x01(\x04R\vemptyStores\"7\n" +
 	"\aBacklog\x12\x16\n" +
 	"\x06copies\x18\x01 \x01(\x04R\x06copies\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"J\n" +
@@ -1228,7 +1331,7 @@ const file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\vage_seconds\x18\a \x01(\x01R\n" +
 	"ageSeconds\x12\x16\n" +
 	"\x06result\x18\b \x01(\tR\x06result\x12\x18\n" +
-	"\awaiting\x18\t \x01(\tR\awaiting\"\xea\x02\n" +
+	"\awaiting\x18\t \x01(\tR\awaiting\"\xa9\x03\n" +
 	"\tStoreLoad\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x14\n" +
@@ -1244,8 +1347,15 @@ const file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\bincoming\x18\n" +
 	" \x01(\v2\x17.braid.admin.v1.BacklogR\bincoming\x12$\n" +
 	"\vclient_load\x18\v \x01(\x01H\x00R\n" +
-	"clientLoad\x88\x01\x01B\x0e\n" +
-	"\f_client_load\"_\n" +
+	"clientLoad\x88\x01\x01\x12=\n" +
+	"\vutilization\x18\f \x01(\v2\x1b.braid.admin.v1.UtilizationR\vutilizationB\x0e\n" +
+	"\f_client_load\"\x86\x01\n" +
+	"\vUtilization\x12\x10\n" +
+	"\x03cpu\x18\x01 \x01(\x01R\x03cpu\x12\x12\n" +
+	"\x04disk\x18\x02 \x01(\x01R\x04disk\x12\x12\n" +
+	"\x04link\x18\x03 \x01(\x01R\x04link\x12\x16\n" +
+	"\x06worker\x18\x04 \x01(\x01R\x06worker\x12%\n" +
+	"\x0eunder_pressure\x18\x05 \x01(\bR\runderPressure\"_\n" +
 	"\aHotSpot\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x10\n" +
@@ -1289,7 +1399,7 @@ func file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP() []byte
 	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescData
 }
 
-var file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_cmd_internal_server_admin_adminpb_scheduler_proto_goTypes = []any{
 	(*PauseSchedulerRequest)(nil),     // 0: braid.admin.v1.PauseSchedulerRequest
 	(*PauseSchedulerResponse)(nil),    // 1: braid.admin.v1.PauseSchedulerResponse
@@ -1302,27 +1412,29 @@ var file_cmd_internal_server_admin_adminpb_scheduler_proto_goTypes = []any{
 	(*Wait)(nil),                      // 8: braid.admin.v1.Wait
 	(*Operator)(nil),                  // 9: braid.admin.v1.Operator
 	(*StoreLoad)(nil),                 // 10: braid.admin.v1.StoreLoad
-	(*HotSpot)(nil),                   // 11: braid.admin.v1.HotSpot
-	(*ExplainRegionRequest)(nil),      // 12: braid.admin.v1.ExplainRegionRequest
-	(*ExplainRegionResponse)(nil),     // 13: braid.admin.v1.ExplainRegionResponse
-	(*HoldRegionRequest)(nil),         // 14: braid.admin.v1.HoldRegionRequest
-	(*HoldRegionResponse)(nil),        // 15: braid.admin.v1.HoldRegionResponse
-	(*ReplicaRoomRequest)(nil),        // 16: braid.admin.v1.ReplicaRoomRequest
-	(*ReplicaRoomResponse)(nil),       // 17: braid.admin.v1.ReplicaRoomResponse
+	(*Utilization)(nil),               // 11: braid.admin.v1.Utilization
+	(*HotSpot)(nil),                   // 12: braid.admin.v1.HotSpot
+	(*ExplainRegionRequest)(nil),      // 13: braid.admin.v1.ExplainRegionRequest
+	(*ExplainRegionResponse)(nil),     // 14: braid.admin.v1.ExplainRegionResponse
+	(*HoldRegionRequest)(nil),         // 15: braid.admin.v1.HoldRegionRequest
+	(*HoldRegionResponse)(nil),        // 16: braid.admin.v1.HoldRegionResponse
+	(*ReplicaRoomRequest)(nil),        // 17: braid.admin.v1.ReplicaRoomRequest
+	(*ReplicaRoomResponse)(nil),       // 18: braid.admin.v1.ReplicaRoomResponse
 }
 var file_cmd_internal_server_admin_adminpb_scheduler_proto_depIdxs = []int32{
 	9,  // 0: braid.admin.v1.SchedulerStatusResponse.operators:type_name -> braid.admin.v1.Operator
 	10, // 1: braid.admin.v1.SchedulerStatusResponse.stores:type_name -> braid.admin.v1.StoreLoad
-	11, // 2: braid.admin.v1.SchedulerStatusResponse.hot_spots:type_name -> braid.admin.v1.HotSpot
+	12, // 2: braid.admin.v1.SchedulerStatusResponse.hot_spots:type_name -> braid.admin.v1.HotSpot
 	8,  // 3: braid.admin.v1.SchedulerStatusResponse.waits:type_name -> braid.admin.v1.Wait
 	6,  // 4: braid.admin.v1.SchedulerStatusResponse.progress:type_name -> braid.admin.v1.CopyProgress
 	7,  // 5: braid.admin.v1.CopyProgress.left:type_name -> braid.admin.v1.Backlog
 	7,  // 6: braid.admin.v1.StoreLoad.incoming:type_name -> braid.admin.v1.Backlog
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	11, // 7: braid.admin.v1.StoreLoad.utilization:type_name -> braid.admin.v1.Utilization
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_server_admin_adminpb_scheduler_proto_init() }
@@ -1337,7 +1449,7 @@ func file_cmd_internal_server_admin_adminpb_scheduler_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc), len(file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -39,17 +39,28 @@ func Line(p *adminpb.CopyProgress) string {
 
 func summary(p *adminpb.CopyProgress) string {
 	switch {
+	case p.Balanced && p.EmptyStores > 0:
+		return fmt.Sprintf("no replicas are being copied; balancing is complete; there is too little data to spread to the %d empty store(s)", p.EmptyStores)
 	case p.Balanced:
 		return "no replicas are being copied; balancing is complete"
-	case p.Left.GetCopies() == 0:
+	case !Unfinished(p):
 		return "no replicas are being copied"
 	}
 	text := fmt.Sprintf("copying replicas: %s copied, %s left", humanize.IBytes(p.BytesCopied), Backlog(p.Left))
+	rate := fmt.Sprintf(", %s/s", humanize.IBytes(uint64(p.BytesPerSecond)))
+	if p.Left.GetCopies() == 0 {
+		text, rate = fmt.Sprintf("no replicas are being copied; %d new replica(s) have yet to become voters", p.Nonvoting), ""
+	}
 	if p.SecondsLeft == 0 {
 		return text + "; time left unknown"
 	}
 	left := max(time.Second, time.Duration(p.SecondsLeft*float64(time.Second)).Round(time.Second))
-	return fmt.Sprintf("%s, %s/s, about %v to go", text, humanize.IBytes(uint64(p.BytesPerSecond)), left)
+	return fmt.Sprintf("%s%s, about %v to go", text, rate, left)
+}
+
+// Unfinished reports whether replicas have yet to be copied, or to become voters after their copy. p may be nil.
+func Unfinished(p *adminpb.CopyProgress) bool {
+	return p.GetLeft().GetCopies() > 0 || p.GetNonvoting() > 0
 }
 
 // Backlog describes replicas that remain to be copied.

@@ -16,6 +16,12 @@ func TestLine(t *testing.T) {
 		"copying replicas: 1.0 GiB copied, 3.0 GiB in 670 replica(s) left, 32 MiB/s, about 1m36s to go\n": {
 			Left: left, BytesCopied: 1 << 30, BytesPerSecond: 32 << 20, SecondsLeft: 96.2,
 		},
+		"no replicas are being copied; 12 new replica(s) have yet to become voters, about 1m0s to go\n": {
+			Nonvoting: 12, BytesPerSecond: 1 << 20, SecondsLeft: 60,
+		},
+		"no replicas are being copied; balancing is complete; there is too little data to spread to the 2 empty store(s)\n": {
+			Balanced: true, EmptyStores: 2,
+		},
 	} {
 		if got := Line(p); got != want {
 			t.Errorf("got %q, want %q", got, want)

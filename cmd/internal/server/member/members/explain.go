@@ -123,7 +123,15 @@ func backlogProto(b placement.Backlog) *adminpb.Backlog {
 func progressProto(p placement.Progress) *adminpb.CopyProgress {
 	return &adminpb.CopyProgress{
 		Left: backlogProto(p.Left), BytesCopied: p.Copied, BytesPerSecond: p.BytesPerSecond, SecondsLeft: p.TimeLeft.Seconds(), Balanced: p.Balanced,
+		Nonvoting: uint64(p.Nonvoting), EmptyStores: uint64(p.EmptyStores),
 	}
+}
+
+func utilizationProto(u *placement.Utilization) *adminpb.Utilization {
+	if u == nil {
+		return nil
+	}
+	return &adminpb.Utilization{Cpu: u.CPU, Disk: u.Disk, Link: u.Link, Worker: u.Worker, UnderPressure: u.UnderPressure}
 }
 
 func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) (*adminpb.SchedulerStatusResponse, error) {
@@ -171,7 +179,7 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 		resp.Stores = append(resp.Stores, &adminpb.StoreLoad{
 			Id: uint64(st.ID), Zone: st.Zone, State: st.State, DiskShare: st.DiskShare, Bytes: st.Bytes, Leaders: st.Leaders,
 			ReplicaLoad: st.ReplicaLoad, LeaderLoad: st.LeaderLoad, RefusesCopies: st.RefusesCopies, Incoming: incoming(c, st),
-			ClientLoad: st.ClientLoad,
+			ClientLoad: st.ClientLoad, Utilization: utilizationProto(st.Utilization),
 		})
 	}
 	for _, h := range status.HotSpots {
