@@ -7,6 +7,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"braid/cmd/internal/backup"
 )
 
 func expectCommand(t *testing.T, args string, status int, output string) []byte {
@@ -27,13 +29,21 @@ func TestGenerateKeyPrintsJSON(t *testing.T) {
 	}
 }
 
-func TestPathThatLooksLikeAURLOpens(t *testing.T) {
+func TestUnknownSchemeIsNoPath(t *testing.T) {
 	t.Chdir(t.TempDir())
-	expectCommand(t, "restore gs://bucket/monday", exitUsage, "is not supported")
 	if err := os.MkdirAll("gs:/bucket/monday", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	expectCommand(t, "restore gs://bucket/monday", exitError, "has no manifest.json")
+	expectCommand(t, "restore gs://bucket/monday", exitUsage, "is not supported")
+	expectCommand(t, "restore ./gs://bucket/monday", exitError, "has no manifest.json")
+}
+
+func TestBackupOfOneLeaseUsesTheSingular(t *testing.T) {
+	var out strings.Builder
+	m := &backup.Manifest{Leases: backup.File{Records: 1}, Ranges: []backup.Range{{File: backup.File{Records: 2}}}}
+	if err := printBackup(&out, "table", "saved", m, 0); err != nil || !strings.Contains(out.String(), "with 2 keys and 1 lease (1 range,") {
+		t.Errorf("printed %q: %v", &out, err)
+	}
 }
 
 func TestContinuousBackupHasADialTimeout(t *testing.T) {

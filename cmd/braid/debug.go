@@ -12,6 +12,7 @@ import (
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/corruption/verify"
 	"braid/cmd/internal/recovery"
+	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/tools/cli"
 )
 
@@ -59,7 +60,8 @@ Exit status: 0 intact, 1 the check could not be completed, 2 usage error, 3 dama
 }
 
 func printVerified(w io.Writer, r *verify.Result) {
-	fmt.Fprintf(w, "Checked %d logs, %d files (%s), %d replicas and %d versions.\n", r.Logs, r.Files, humanize.IBytes(uint64(r.Bytes)), r.Replicas, r.Versions)
+	fmt.Fprintf(w, "Checked %s, %s (%s), %s and %s.\n", doctor.Count(r.Logs, "log"), doctor.Count(r.Files, "file"), humanize.IBytes(uint64(r.Bytes)),
+		doctor.Count(r.Replicas, "replica"), doctor.Count(int(r.Versions), "version"))
 	if len(r.Uninitialized) > 0 {
 		fmt.Fprintf(w, "Regions %v have a log but no state yet.\n", r.Uninitialized)
 	}

@@ -99,9 +99,6 @@ func (d destination) noteMissingParent(out io.Writer) {
 
 func (f *destinationFlags) check(location string) (err error) {
 	flags, scheme := f.cmd.Flags(), urlScheme.FindString(location)
-	if _, err := os.Stat(location); err == nil && scheme != objstore.S3Scheme {
-		scheme = "" // release 0.2 took any URL for a path
-	}
 	switch {
 	case location == "":
 		return errors.New("the path or URL is empty")

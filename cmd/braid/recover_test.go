@@ -37,7 +37,7 @@ func TestRecoverAfterKill(t *testing.T) {
 			recoverWith("", false, "in use", "--yes")
 			a.kill()
 			b.kill()
-			recoverWith("", true, "at revision 2, with 1 keys", "--dry-run", "--yes", "--from", flag(b, "--data-dir"))
+			recoverWith("", true, "at revision 2, with 1 key and", "--dry-run", "--yes", "--from", flag(b, "--data-dir"))
 			recoverWith("", true, "History is discarded", "--dry-run")
 			saved := filepath.Join(t.TempDir(), "backup")
 			recoverWith("", false, "needs a directory", "--to-backup=", "--yes")

@@ -56,7 +56,7 @@ to the standby must be switched back. Without this command, the standby does the
 			if resp.Aborted {
 				line = "aborted the cut-over, and the source accepts writes again"
 			}
-			if resp.State.ClientsSwitched || resp.Aborted && !switchedBack { // release 0.3 records no switch
+			if resp.State.ClientsSwitched {
 				line += "; " + switchBackAdvice
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), line)
@@ -165,7 +165,7 @@ func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) err
 	if s.Complete() && !r.LagMeasured && r.LagRevisions() == 0 {
 		row("lag", "unknown")
 	} else if s.Complete() {
-		row("lag", "%s, %d revisions", lagText(r), r.LagRevisions())
+		row("lag", "%s, %s", lagText(r), doctor.Count(int(r.LagRevisions()), "revision"))
 	}
 	if s.Complete() && s.Follows() {
 		row("leases", "%d", r.Leases)

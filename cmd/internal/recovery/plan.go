@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
+
 	"braid/cmd/internal/server/standby/standbypb"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -45,7 +47,8 @@ func (p *Plan) Losses() []string {
 		losses = append(losses, "All keys and lease records in these ranges are lost:"+listRanges(p.Lost, len(p.Lost)))
 	}
 	if p.Orphans > 0 {
-		losses = append(losses, fmt.Sprintf("%d keys are dropped, because their leases have ended or are lost.", p.Orphans))
+		losses = append(losses, fmt.Sprintf("%d %s.", p.Orphans, english.PluralWord(int(p.Orphans),
+			"key is dropped, because its lease has ended or is lost", "keys are dropped, because their leases have ended or are lost")))
 	}
 	if p.SettingsBehind {
 		losses = append(losses, "The latest changes of users, roles or alarms are lost.")
@@ -65,7 +68,8 @@ func (p *Plan) Losses() []string {
 
 func (p *Plan) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Cluster %x can be recovered at revision %d, with %d keys and %d leases.\n", p.ClusterID, p.Revision, p.Keys, p.Leases)
+	fmt.Fprintf(&b, "Cluster %x can be recovered at revision %d, with %d %s and %d %s.\n", p.ClusterID, p.Revision,
+		p.Keys, english.PluralWord(int(p.Keys), "key", ""), p.Leases, english.PluralWord(int(p.Leases), "lease", ""))
 	if !p.ToBackup {
 		fmt.Fprintf(&b, "Remaining member: %s %s\n", p.Member.ID, p.Member.Name)
 		for _, m := range p.Removed {

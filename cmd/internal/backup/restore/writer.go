@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
+
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/disk/diskspace"
 	"braid/mvcc"
@@ -54,7 +56,8 @@ func (u *unknownLeases) complete(id int64, rec *regionpb.LeaseRecord) {
 func (u *unknownLeases) report(res *Result) {
 	res.UnknownLeases = u.count
 	if u.count > 0 {
-		res.warn("the TTL of %d leases is unknown; they now have %d seconds: %s", u.count, UnknownLeaseTTL, strings.Join(u.ids, " "))
+		res.warn("the TTL of %d %s is unknown, and is now %d seconds: %s", u.count, english.PluralWord(int(u.count), "lease", ""),
+			UnknownLeaseTTL, strings.Join(u.ids, " "))
 	}
 }
 

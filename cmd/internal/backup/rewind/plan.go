@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -122,7 +123,7 @@ func (p *plan) count(prefix string, c change) {
 
 func (p *plan) print(out io.Writer, prefix string, keys int64) error {
 	var text strings.Builder
-	fmt.Fprintf(&text, "%q had %d keys then: %s\n", prefix, keys, p.describe())
+	fmt.Fprintf(&text, "%q had %d %s then: %s\n", prefix, keys, english.PluralWord(int(keys), "key", ""), p.describe())
 	for _, child := range p.children {
 		fmt.Fprintf(&text, "  \"%s\": %s\n", child.Name, child.describe())
 	}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/dustin/go-humanize/english"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
@@ -177,7 +178,8 @@ func (j *job) execute(ctx context.Context, p *plan, res *Result) (err error) {
 		fmt.Fprintf(j.Out, "warning: overwrote %d changes that the counts leave out, and that the undo target may lack\n", res.Overwritten)
 	}
 	if res.Expired > 0 {
-		fmt.Fprintf(j.Out, "warning: %d keys have ended with their leases since; run the restore again if they are needed\n", res.Expired)
+		fmt.Fprintf(j.Out, "warning: %d %s since; run the restore again if necessary\n", res.Expired,
+			english.PluralWord(int(res.Expired), "key has ended with its lease", "keys have ended with their leases"))
 	}
 	_, err = fmt.Fprintf(j.Out, "restored and verified %q\n", j.Prefix)
 	return err

@@ -16,7 +16,7 @@ import (
 
 // What a restore prints when it cannot know something.
 var (
-	assumedTTLs  = regexp.MustCompile(`the TTL of (\d+) leases is unknown`)
+	assumedTTLs  = regexp.MustCompile(`the TTL of (\d+) leases? is unknown`)
 	assumedUsers = regexp.MustCompile(`users at the target`)
 )
 

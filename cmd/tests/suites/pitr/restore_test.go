@@ -95,7 +95,7 @@ func TestLeases(t *testing.T) {
 
 	for _, args := range [][]string{nil, {"--keep-revision"}} {
 		c := newBraid(t, 1)
-		if out := r.run("restore", append(args, toRevision(target), "--data-dir", c.Nodes[0].DataDir())...); !strings.Contains(out, "the TTL of 1 leases is unknown") {
+		if out := r.run("restore", append(args, toRevision(target), "--data-dir", c.Nodes[0].DataDir())...); !strings.Contains(out, "the TTL of 1 lease is unknown") {
 			t.Errorf("the restore printed %q", out)
 		}
 		c.start().expect("a=old d=fresh g=free h=old u=unlisted")

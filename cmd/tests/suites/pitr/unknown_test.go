@@ -136,7 +136,7 @@ func TestLeasesGrantedWhileStopped(t *testing.T) {
 		b := writer.backup(source).await(source.revision())
 		bounds.Eventually(t, "the TTLs", func(context.Context) error { // release 0.3 leaves some to its first poll
 			out := r.run("restore", toRevision(target), "--data-dir", filepath.Join(t.TempDir(), "data"))
-			if !strings.Contains(out, "the TTL of 1 leases is unknown; they now have 60 seconds: 000000000000002a\n") {
+			if !strings.Contains(out, "the TTL of 1 lease is unknown, and is now 60 seconds: 000000000000002a\n") {
 				return errors.New(out)
 			}
 			return nil

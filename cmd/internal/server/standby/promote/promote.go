@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -159,7 +160,8 @@ func (p *Promotion) cutOverAt(ctx context.Context, c standbypb.StandbyClient) (*
 			for _, warning := range event.Warnings {
 				p.Say("WARNING: %s", warning)
 			}
-			if p.Say("the standby and the source have the same %d keys at revision %d", event.Keys, event.Revision); p.DryRun {
+			p.Say("the standby and the source have the same %d %s at revision %d", event.Keys, english.PluralWord(int(event.Keys), "key", ""), event.Revision)
+			if p.DryRun {
 				return event, nil
 			}
 			if !p.Yes {
