@@ -8,8 +8,13 @@ import (
 	"braid/region/host"
 )
 
-// flushRetry is how often a postponed flush looks at the engine again.
-const flushRetry = 100 * time.Millisecond
+const (
+	// flushRetry is how often a postponed flush looks at the engine again.
+	flushRetry = 100 * time.Millisecond
+	// flushDelayMax bounds the wait, because on a full disk no LSM compaction ends the stall, and the moves that free
+	// the disk may need the flush. At this pace, level 0 has room for ten minutes of flushes.
+	flushDelayMax = 10 * time.Second
+)
 
 // flushLoop flushes the engine when a replica asks for it.
 func (s *Store) flushLoop(ctx context.Context) {
@@ -27,7 +32,7 @@ func flushOnRequest(ctx context.Context, requests <-chan struct{}, stalled func(
 			return nil
 		case <-requests:
 		}
-		for stalled() {
+		for began := time.Now(); stalled() && time.Since(began) < flushDelayMax; {
 			if task.Sleep(ctx, flushRetry) != nil {
 				return nil
 			}

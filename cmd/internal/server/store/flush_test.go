@@ -27,7 +27,7 @@ func TestRequestedFlushesDoNotStallTheEngine(t *testing.T) {
 			requests <- struct{}{}
 			synctest.Wait()
 		}
-		time.Sleep(time.Minute)
+		time.Sleep(flushDelayMax / 2)
 		if n := sublevels.Load(); n != sublevelsHigh {
 			t.Errorf("level 0 has %d sublevels", n)
 		}
@@ -35,6 +35,12 @@ func TestRequestedFlushesDoNotStallTheEngine(t *testing.T) {
 		time.Sleep(time.Second)
 		if n := sublevels.Load(); n != 1 {
 			t.Errorf("%d flushes followed the LSM compaction, want the one that was postponed", n)
+		}
+		sublevels.Store(sublevelsHigh) // for good, as on a full disk
+		requests <- struct{}{}
+		time.Sleep(2 * flushDelayMax)
+		if n := sublevels.Swap(0) - sublevelsHigh; n != 1 {
+			t.Errorf("%d flushes during a stall that does not end, want 1", n)
 		}
 		failing.Store(true)
 		requests <- struct{}{}
