@@ -14,6 +14,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/time/rate"
 
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/scrape"
@@ -71,7 +72,7 @@ func startDistant(t *testing.T, members, regions int) *store {
 	}
 	var url string
 	for _, n := range c.Nodes {
-		url = "http://" + relay(t, n.Peer, roundTrip/2)
+		url = "http://" + relay(t, n.Peer, roundTrip/2, rate.Inf)
 		n.Args, peers = append(n.Args, "--initial-advertise-peer-urls="+url), append(peers, n.Name+"="+url)
 	}
 	entry := c.Nodes[members-1]

@@ -7,11 +7,18 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	tc "braid/cmd/tests/testcluster"
 )
 
-// relay returns an address whose connections lead to target, and are delayed in both directions.
-func relay(t *testing.T, target string, delay time.Duration) string {
+// chunkBytes is small enough that connections take turns on a narrow link.
+const chunkBytes = 16 << 10
+
+// relay returns an address whose connections lead to target, and are delayed in both directions. In each direction
+// they share a bandwidth in bytes per second.
+func relay(t *testing.T, target string, delay time.Duration, bandwidth rate.Limit) string {
+	inward, outward := rate.NewLimiter(bandwidth, chunkBytes), rate.NewLimiter(bandwidth, chunkBytes)
 	l := tc.Value(net.Listen("tcp", "127.0.0.1:0"))(t)
 	t.Cleanup(func() { tc.Must(t, l.Close()) })
 	go func() {
@@ -25,15 +32,15 @@ func relay(t *testing.T, target string, delay time.Duration) string {
 				in.Close()
 				continue
 			}
-			go copyLate(out, in, delay)
-			go copyLate(in, out, delay)
+			go copyLate(out, in, delay, inward)
+			go copyLate(in, out, delay, outward)
 		}
 	}()
 	return l.Addr().String()
 }
 
 // copyLate closes both connections when either fails.
-func copyLate(to, from net.Conn, delay time.Duration) {
+func copyLate(to, from net.Conn, delay time.Duration, link *rate.Limiter) {
 	type chunk struct {
 		data []byte
 		due  time.Time
@@ -49,11 +56,12 @@ func copyLate(to, from net.Conn, delay time.Duration) {
 		}
 	}()
 	defer close(chunks)
-	for buf := make([]byte, 256<<10); ; {
+	for buf := make([]byte, chunkBytes); ; {
 		n, err := from.Read(buf)
 		if err != nil {
 			return
 		}
+		time.Sleep(link.ReserveN(time.Now(), n).Delay())
 		chunks <- chunk{append([]byte(nil), buf[:n]...), time.Now().Add(delay)}
 	}
 }

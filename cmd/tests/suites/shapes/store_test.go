@@ -74,11 +74,16 @@ func start(t *testing.T, bin string, size int, args ...string) *store {
 func startEtcd(t *testing.T) *store { return start(t, tc.Etcd(t), 3) }
 
 func startBraid(t *testing.T, size, regions int) *store {
+	return start(t, tc.Braid(t), size, "--region-replicas=3", splitKeys(regions))
+}
+
+// splitKeys returns the flag for so many regions.
+func splitKeys(regions int) string {
 	var keys []string
 	for i := 1; i < regions; i++ {
 		keys = append(keys, spread(i, regions))
 	}
-	return start(t, tc.Braid(t), size, "--region-replicas=3", "--region-split-keys="+strings.Join(keys, ","))
+	return "--region-split-keys=" + strings.Join(keys, ",")
 }
 
 // clients returns the shared clients of the entry nodes.

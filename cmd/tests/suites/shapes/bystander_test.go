@@ -1,0 +1,91 @@
+//go:build linux
+
+package shapes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
+
+	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
+)
+
+// bystanderPeriod is the time between the small puts, which do not wait for each other.
+const bystanderPeriod = 20 * time.Millisecond
+
+// TestBystander measures small puts to one region, while other clients write as many large values as they can to another.
+func TestBystander(t *testing.T) {
+	for _, link := range []struct {
+		name  string
+		bytes rate.Limit
+	}{{"unlimited links", rate.Inf}, {"links of 8 MiB/s", 8 << 20}} {
+		t.Run(link.name, func(t *testing.T) {
+			all := systems(t, 2)
+			var stores []*store
+			for _, sys := range all {
+				stores = append(stores, startNarrow(t, sys, link.bytes))
+			}
+			printRounds("Small puts, "+link.name, all, func(i int) []figure {
+				return slices.Concat(stores[i].putBeside(4, 256), stores[i].putBeside(32, 30), stores[i].putBeside(256, 4))
+			})
+		})
+	}
+}
+
+// startNarrow starts three members, each of which receives so many bytes per second from its peers.
+func startNarrow(t *testing.T, sys system, bytes rate.Limit) *store {
+	c := tc.New(t, bounds, sys.bin, 3, sys.args...)
+	var peers []string
+	for _, n := range c.Nodes {
+		url := "http://" + relay(t, n.Peer, roundTrip/2, bytes)
+		n.Args, peers = append(n.Args, "--initial-advertise-peer-urls="+url), append(peers, n.Name+"="+url)
+	}
+	for _, n := range c.Nodes {
+		n.InitialCluster = strings.Join(peers, ",")
+	}
+	return &store{c.StartAll(), c.Nodes}
+}
+
+// putBeside sends all puts to the leader, so that only replication uses the links.
+func (s *store) putBeside(writers, kiB int) []figure {
+	group, ctx := errgroup.WithContext(bounds.Context(s.T))
+	heavy, light := s.Client(s.Leader()), s.Dial(s.Leader())
+	var stopped atomic.Bool
+	var written atomic.Int64
+	for w := range writers {
+		large := value(w, kiB<<10)
+		group.Go(func() (err error) {
+			for err == nil && !stopped.Load() {
+				_, err = heavy.Put(ctx, fmt.Sprint(slot(0), w), large)
+				written.Add(int64(len(large)))
+			}
+			return err
+		})
+	}
+	began, times := time.Now(), make([]time.Duration, scaled(150))
+	putSmall := func(ctx context.Context, i int) error {
+		sent := time.Now()
+		_, err := light.Put(ctx, fmt.Sprint(slot(slots-1), i), smallValue)
+		times[i] = time.Since(sent)
+		return err
+	}
+	for i := 0; i < len(times) && proc.Wait(ctx, bystanderPeriod) == nil; i++ {
+		group.Go(func() error { return putSmall(ctx, i) })
+	}
+	stopped.Store(true)
+	tc.Must(s.T, group.Wait())
+	name := func(what string) string { return fmt.Sprintf("Beside %d writers of %d KiB, %s", writers, kiB, what) }
+	return []figure{
+		{name("p50 in ms"), percentile(times, 50)},
+		{name("p99 in ms"), percentile(times, 99)},
+		{name("their MiB/s"), float64(written.Load()) / (1 << 20) / time.Since(began).Seconds()},
+	}
+}
