@@ -26,7 +26,7 @@ listen-metrics-urls: http://10.0.0.1:2381,http://127.0.0.1:2381
 # The cluster. These count only at the first start. Use a new token for every new cluster.
 initial-cluster: m1=https://10.0.0.1:2380,m2=https://10.0.0.2:2380,m3=https://10.0.0.3:2380
 initial-cluster-token: my-cluster
-# A member that is added later needs "existing".
+# A member that is added with "etcdctl member add" needs "existing". One that uses "join" does not.
 #initial-cluster-state: new
 
 # Stored when the cluster is created. Give all members the same values.
