@@ -1,11 +1,13 @@
 package admission
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/base/notation"
 	"braid/cmd/internal/server/member/admission/admissionpb"
 	"braid/raftstore/raftid"
 )
@@ -35,8 +37,9 @@ func CheckGeneration(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb
 		if !sameID {
 			mismatch = fmt.Sprintf(" (cluster ID mismatch: it has %x, and the flags describe %x)", s.ClusterId, id.ClusterID)
 		}
-		return fmt.Errorf(`refusing to serve an empty cluster: move this data directory aside; then restore the same backup here, or %s; `+
-			"the data is at %s, so keep that node's data directory%s", addAdvice, where, mismatch)
+		return fmt.Errorf(`refusing to serve an empty cluster: move this data directory aside; if this member has served and then lost its data, `+
+			`run "braid store replace %s" and start it with --join; otherwise restore the same backup here, or %s; `+
+			"the data is at %s, so keep that node's data directory%s", notation.ShellWord(cmp.Or(id.Name, "NAME")), addAdvice, where, mismatch)
 	case sameID && hasAddress(id, dialed, s) && slices.Contains(s.Ancestors, id.Terms):
 		return fmt.Errorf("this member's cluster was superseded by an offline recovery at %s: move this data directory aside and keep it, because it may hold writes "+
 			"that the recovery lacks; then %s; if the recovery was a mistake, instead stop its members, move their directories aside, "+

@@ -71,6 +71,7 @@ func TestCheckGeneration(t *testing.T) {
 		"sibling":                           {recovered(&old, 8), child, own, false, goesOn},
 		"restore of a started member":       {&old, restored, own, true, goesOn},
 		"founder beside a restore":          {founder, restored, own, false, empty},
+		"restored member without its disk":  {founder, restored, own, false, "braid store replace"},
 		"founder with another member list":  {founder, grown, own, false, empty},
 		"founder with a new token":          {founder, &otherToken, own, false, goesOn},
 		"founder beside an added member":    {founder, &addedWitness, own, false, empty},
