@@ -115,17 +115,20 @@ func (l *getLane) seal(b *getBatch) {
 }
 
 // record takes the outcome of a batch. A response that ends early, at a slow read or a large value, halves the next
-// batches, and each whole one adds a get again. Sharing pauses while more than about three batches in ten fail and cannot
-// be halved: because gets are few, every read is slow or large, or the region is unavailable.
+// batches, and each whole one adds a get again. Sharing pauses while most batches serve fewer than two gets: because
+// gets are few, every read is slow or large, or the region is unavailable. A batch shortens the pause by as much as it
+// has shared, because on a busy node many lone gets arrive between the large batches.
 func (l *getLane) record(gets, served int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch {
-	case served == gets:
-		l.pause, l.spared = l.pause*3/4, max(l.spared-1, 0)
-	case served > 0 && gets > 2:
+	if served == gets {
+		l.spared = max(l.spared-1, 0)
+	} else if served > 0 && gets > 2 {
 		l.spared = max(l.spared, sharedGetsMax-(gets+1)/2)
-	default:
+	}
+	if served > 1 {
+		l.pause /= served
+	} else if served == 0 || gets == 2 {
 		l.pause = min(2*l.pause+1, soloGetsMax)
 		l.solo = l.pause
 	}

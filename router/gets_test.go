@@ -469,3 +469,21 @@ func TestSlowReadsDoNotEndSharing(t *testing.T) {
 		})
 	}
 }
+
+// On a busy node, the gets of one read point wake together, and single ones arrive between those bursts.
+func TestLoneGetsDoNotEndSharing(t *testing.T) {
+	withGetFixture(t, func(t *testing.T, f *getFixture) {
+		random, gets := rand.New(rand.NewPCG(1, 2)), 0
+		for range 1000 {
+			keys := []string{"a"}
+			if random.IntN(2) == 0 {
+				keys = []string{"a", "b", "c", "a", "b", "c"}
+			}
+			f.burst(keys...)
+			gets += len(keys)
+		}
+		if f.served < gets/2 {
+			t.Errorf("%d of %d gets shared a read", f.served, gets)
+		}
+	})
+}
