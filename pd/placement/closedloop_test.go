@@ -19,6 +19,9 @@ var loopSeeds = flag.Uint64("loop.seeds", 1, "runs of each case of the closed-lo
 // A write of Kubernetes' mix. These figures follow profiles of real nodes, and are not the scheduler's own weights.
 const (
 	loopGateway, loopLeader, loopFollower = 330e-6, 150e-6, 80e-6 // seconds of CPU
+	// loopRound is a write's share of the CPU that a store spends on the syncs and messages of one leader's rounds. It is
+	// fitted to three stores, which serve 1.2 times as much with their leaders together as apart.
+	loopRound = 35e-6
 
 	loopUnits   = 2.1  // of region load
 	loopClients = 1.5  // of client load, with the watches
@@ -29,12 +32,16 @@ const (
 	loopCopyRate, loopCopyShare = 16 << 20, 0.4
 )
 
+const loopPDLeader raftid.StoreID = 1
+
 // machine is what one store has in a second.
 type machine struct {
 	name  string
 	cores float64
 	// The writes that its disk stores, that its link sends to followers, and that one region's worker applies. Zero is unlimited.
 	diskWrites, linkWrites, workerWrites float64
+	// round is loopRound or zero. The best layout of a larger cluster is known only without it.
+	round float64
 }
 
 // loop is a world whose load follows the placement: the busiest resource of any store limits the rate of all clients.
@@ -106,9 +113,26 @@ func (l *loop) costs() (costs map[raftid.StoreID]cost, copying map[raftid.StoreI
 		}
 	}
 	for id, h := range held {
-		costs[id] = l.costOf(h.clients, h.leading, h.following, h.busiest)
+		c := l.costOf(h.clients, h.leading, h.following, h.busiest)
+		c.cpu += float64(l.rounds(id)) * l.round / l.cores
+		costs[id] = c
 	}
 	return costs, copying
+}
+
+// rounds counts the rounds in which a store takes part. The regions of one leader share theirs, and pd shares it too
+// unless another store leads a region.
+func (l *loop) rounds(id raftid.StoreID) int {
+	leaders := map[raftid.StoreID]bool{}
+	for _, d := range l.dir.Regions {
+		if d.HasRole(id, pdpb.Voter) {
+			leaders[l.leaders[d.ID]] = true
+		}
+	}
+	if len(leaders) == 1 && leaders[loopPDLeader] {
+		return 1
+	}
+	return len(leaders) + 1
 }
 
 func (l *loop) writes() (total float64) {
@@ -249,6 +273,22 @@ func TestLeadersStayTogetherWhileEveryStoreHoldsEverything(t *testing.T) {
 				t.Errorf("with leaders apart, it leads %v regions", led)
 			}
 		})
+	}
+}
+
+// Leaders that part relieve pd's leader of less than their rounds cost.
+func TestThreeSaturatedStoresRestInTheFasterLayout(t *testing.T) {
+	rate := func(colocate bool) float64 {
+		l := &loop{
+			world: newWorld(t, 3, 6, simRegion{load: Load{Writes: 1}}), machine: machine{cores: 0.5, round: loopRound},
+			gateways: []raftid.StoreID{1, 2, 3}, offered: saturating,
+		}
+		l.policy.Colocate = colocate
+		l.run(15 * time.Minute)
+		return l.served
+	}
+	if byDefault, apart := rate(true), rate(false); byDefault < 1.15*apart {
+		t.Errorf("%.0f writes a second by default, and %.0f with leaders apart", byDefault, apart)
 	}
 }
 
