@@ -5,13 +5,15 @@ import (
 	"time"
 )
 
+// SaturatedCPU is the share of its processors from which a store counts as limited by them.
+const SaturatedCPU = 0.8
+
 const (
 	// A WAL sync is slow if it takes both slowSyncMin and slowSyncFactor times the usual.
 	slowSyncMin    = 10 * time.Millisecond
 	slowSyncFactor = 4
-	// The time of a sync includes its thread's wait for a processor. From saturatedCPU on, that wait alone has been
+	// The time of a sync includes its thread's wait for a processor. From SaturatedCPU on, that wait alone has been
 	// measured at up to 75 ms, so slowSyncSaturated replaces slowSyncMin.
-	saturatedCPU      = 0.8
 	slowSyncSaturated = 150 * time.Millisecond
 	// paceShareMin keeps repair going on a disk that is slow for other reasons.
 	paceShareMin  = 1.0 / 8
@@ -52,7 +54,7 @@ func (p *SnapshotPacer) ObserveSync(now time.Time, took time.Duration) {
 
 // slowSync returns the time above which a sync shows that the disk is slow.
 func (p *SnapshotPacer) slowSync() time.Duration {
-	if p.cpu >= saturatedCPU {
+	if p.cpu >= SaturatedCPU {
 		return max(slowSyncSaturated, slowSyncFactor*p.usual)
 	}
 	return max(slowSyncMin, slowSyncFactor*p.usual)

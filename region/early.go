@@ -19,25 +19,32 @@ type EarlyOrder interface {
 }
 
 // All regions wait for the entries of an early cut, so a region offers only what will commit about as soon as the cut.
-const (
-	earlyEntriesMax = 8
-	earlyBytesMax   = 64 << 10
-)
+const earlyEntriesMax = 8
+
+// earlyBytesMax returns how many bytes of so many writes may be offered. A batch may be larger than one write only while
+// the processors limit the store. It then saves a round, whereas on a full link it would delay the other regions.
+func (ld *leader) earlyBytesMax(writes int) int {
+	if writes < 2 || ld.cfg.ShortOfCPU == nil || !ld.cfg.ShortOfCPU() {
+		return ld.lim.EarlyBytesMax
+	}
+	return min(writes*ld.lim.EarlyBytesMax, ld.lim.EarlyBatchBytesMax)
+}
 
 // coupleEarly reports whether what this turn has proposed is to be offered as an early part (Y1). If so, pd's turn
 // follows this one.
 func (ld *leader) coupleEarly(h raftstore.Handle) bool {
 	list := ld.inflight.list
-	if h.LastIndex() <= ld.log.Last() || len(list) == 0 || len(list) > earlyEntriesMax ||
-		ld.inflight.bytes > earlyBytesMax || list[len(list)-1].index <= ld.log.Last() {
+	if h.LastIndex() <= ld.log.Last() || len(list) == 0 || len(list) > earlyEntriesMax || list[len(list)-1].index <= ld.log.Last() {
 		return false
 	}
+	writes := 0
 	for _, p := range list {
 		if len(p.cmds)+len(p.prepares) == 0 {
 			return false
 		}
+		writes += len(p.cmds) + len(p.prepares)
 	}
-	if !ld.failsWithPD(h) {
+	if ld.inflight.bytes > ld.earlyBytesMax(writes) || !ld.failsWithPD(h) {
 		return false
 	}
 	h.Couple()
@@ -64,9 +71,10 @@ func (ld *leader) awaitsCut(h raftstore.Handle) bool {
 	if len(ld.queue) == 0 || ld.clock-ld.queue[0].since >= gatherTicksMax {
 		return false
 	}
-	size := 0
+	room := ld.earlyBytesMax(len(ld.queue)) / 2
 	for _, w := range ld.queue {
-		if size += w.size; size > earlyBytesMax/2 {
+		room -= w.size
+		if room < 0 {
 			return false
 		}
 	}

@@ -27,6 +27,10 @@ type Limits struct {
 	// PipelinePreparesMax is how many prepares may be uncommitted before further ones wait to share an entry.
 	// Without that batching, transactions take about a tenth more CPU.
 	PipelinePreparesMax int
+	// EarlyBytesMax bounds the bytes in flight of a region that offers them for an early cut. While the store is short
+	// of CPU, it bounds their mean for each write, and EarlyBatchBytesMax their total.
+	EarlyBytesMax      int
+	EarlyBatchBytesMax int
 	// TurnKeysMax bounds the keys that evaluation looks at in one call of Work, a kilobyte of value
 	// counting as one more; a command that alone needs more is refused as Large.
 	TurnKeysMax int
@@ -84,6 +88,7 @@ var (
 		QueueCountMax: 16 << 10, QueueBytesMax: 64 << 20,
 		InflightEntriesMax: 1 << 10, InflightBytesMax: 64 << 20,
 		EntryCommandsMax: 512, EntryBytesMax: 512 << 10, CommandBytesMax: 192 << 20,
+		EarlyBytesMax: 64 << 10, EarlyBatchBytesMax: 1 << 20,
 		PipelineCommandsMin: 128, PipelinePreparesMax: 8, TurnKeysMax: 16 << 10, TurnBytesMax: 1 << 20, ProposalsMax: 8, SealsMax: 64, SealDelayTicks: 3,
 		ApplyBytesMax: 4 << 20, WindowBytesMax: 32 << 20, ItemsMax: 64 << 10,
 		LocksMax: 4096, LockTicksMax: 30, LockWaitTicksMax: 50, AbortTicks: 20, StandBackTicks: 3, SplitWaitTicks: 5, HoldTicks: 30, PreparedBytesMax: 64 << 20,
@@ -109,6 +114,7 @@ func (l Limits) withDefaults() Limits {
 		{&l.EntryCommandsMax, &d.EntryCommandsMax}, {&l.EntryBytesMax, &d.EntryBytesMax}, {&l.CommandBytesMax, &d.CommandBytesMax},
 		{&l.PipelineCommandsMin, &d.PipelineCommandsMin}, {&l.TurnKeysMax, &d.TurnKeysMax}, {&l.TurnBytesMax, &d.TurnBytesMax},
 		{&l.PipelinePreparesMax, &d.PipelinePreparesMax},
+		{&l.EarlyBytesMax, &d.EarlyBytesMax}, {&l.EarlyBatchBytesMax, &d.EarlyBatchBytesMax},
 		{&l.ProposalsMax, &d.ProposalsMax}, {&l.SealsMax, &d.SealsMax}, {&l.SealDelayTicks, &d.SealDelayTicks},
 		{&l.ApplyBytesMax, &d.ApplyBytesMax}, {&l.WindowBytesMax, &d.WindowBytesMax}, {&l.ItemsMax, &d.ItemsMax},
 		{&l.LocksMax, &d.LocksMax}, {&l.LockTicksMax, &d.LockTicksMax}, {&l.LockWaitTicksMax, &d.LockWaitTicksMax},

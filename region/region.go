@@ -272,6 +272,8 @@ type Config struct {
 	Order Order
 	// Early takes entries that are not committed yet; optional.
 	Early EarlyOrder
+	// ShortOfCPU reports whether the store has lately used nearly all of its processors; optional. Any goroutine.
+	ShortOfCPU func() bool
 	// Orderer and Meta make it the one group of a single-group store; optional.
 	Orderer Orderer
 	Meta    MetaMachine

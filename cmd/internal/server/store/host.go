@@ -31,7 +31,8 @@ func (s *Store) hostConfig() host.Config {
 		Replica: region.Config{
 			Store: c.Peers.Self, Life: c.Starts, Fatal: c.Fail, Stalled: c.Engine.Stalled, Limits: limits,
 			Recent: newKeyCache(c.Memory.KeyCache), Tallies: region.NewTallies(region.TallyOptions{Bytes: c.Memory.KeyCounts}),
-			ReadAhead: func(a *region.ReadAhead) { s.server.Pool.ReadAhead(a) },
+			ShortOfCPU: s.Leaders.Standing.shortOfCPU.Load,
+			ReadAhead:  func(a *region.ReadAhead) { s.server.Pool.ReadAhead(a) },
 		},
 		Engine: hostEngine{c.Engine, c.Metrics, c.Repair, c.Copies}, Groups: groups, Logs: groups, Subscriber: hostSubscriber{c.Oracle.Client},
 		Observe: c.Observe, Wake: s.wake, Preferred: s.Leaders.preferred, Restored: c.Restored, RecoveryDelay: c.RecoveryDelay, Logger: c.Logger,

@@ -10,6 +10,7 @@ import (
 
 	"braid/pd/pdpb/statspb"
 	"braid/pd/placement"
+	"braid/raftstore"
 	"braid/raftstore/raftid"
 	"braid/raftstore/standing"
 	"braid/raftstore/transport"
@@ -24,6 +25,8 @@ type Standing struct {
 	cfg      *Config
 	origin   time.Time
 	stopping atomic.Bool
+	// shortOfCPU is as of the last sample.
+	shortOfCPU atomic.Bool
 	// logged belongs to the caller of sample.
 	logged standing.Cause
 
@@ -118,6 +121,7 @@ func (s *Standing) gather() standing.Facts {
 	}
 	s.sampled, s.cpu, s.paths = now, cpu, paths
 	s.cfg.Pacer.ObserveCPU(f.CPU)
+	s.shortOfCPU.Store(f.CPU >= raftstore.SaturatedCPU)
 	return f
 }
 

@@ -45,34 +45,36 @@ type aim struct {
 	flush      int // of the engine, of 1,000 steps
 	reconcile  int // one in so many steps with news from the directory is heard
 
-	loss, late int  // one packet in so many is lost, overtaken
-	remote     bool // stores follow the members of other stores instead of their own
-	hole       int  // one in so many cuts that forget is followed by a hole in a stream
-	deaf       int  // one in so many cuts with items is heard by one store only, for some frames
-	raftLoss   int  // one in so many messages of regions' groups is lost
-	installs   int  // one in so many installations is followed by a crash
-	pd         int  // of 100 faults, against pd's leader
-	wait       int  // one in so many stale stores reads while it is cut off
-	checkpoint uint64
-	oneGroup   bool // single-group mode
-	convert    int  // one in so many requests of the operator converts it to multi-group mode
-	interrupt  int  // one in so many steps of a store that is converting is its last
-	tiny       bool // every bounded buffer overflows; see limits.go
-	bulk       bool // deletions and revocations use bulk effects; see bulk.go
-	early      bool // regions are led where pd is, so that most cuts are early; see early.go
-	loseEarly  int  // one in so many early parts is followed by a fault of its region's leader
-	hasty      bool // early cuts time out so soon that a lost or late message drops one
-	lateEarly  int  // one in so many early parts is late, but not for long enough to cause an election
-	loseNotice int  // one in so many kept cuts is followed by a fault of pd's leader
-	direct     bool // most transactions qualify for a direct attempt; see direct.go
-	firstPuts  bool // requests through routers are puts with a lease, so that they register directly
-	ahead      int  // steps for which a slow read ahead of evaluation pauses, 0 for no such reads; see readahead.go
-	watches    int  // of 1,000 steps
-	narrow     bool // most watches are of one key, so that remote feeds are filtered
-	leases     int  // of 1,000 steps
-	anew       int  // of 100 leases whose time is up and that a client ends at the same moment, to grant them anew
-	leave      int  // one in so many clients of leases that are not renewed goes to another store
-	depose     int  // leaders that are deposed and do not know
+	loss, late  int  // one packet in so many is lost, overtaken
+	remote      bool // stores follow the members of other stores instead of their own
+	hole        int  // one in so many cuts that forget is followed by a hole in a stream
+	deaf        int  // one in so many cuts with items is heard by one store only, for some frames
+	raftLoss    int  // one in so many messages of regions' groups is lost
+	installs    int  // one in so many installations is followed by a crash
+	pd          int  // of 100 faults, against pd's leader
+	wait        int  // one in so many stale stores reads while it is cut off
+	checkpoint  uint64
+	oneGroup    bool // single-group mode
+	convert     int  // one in so many requests of the operator converts it to multi-group mode
+	interrupt   int  // one in so many steps of a store that is converting is its last
+	tiny        bool // every bounded buffer overflows; see limits.go
+	bulk        bool // deletions and revocations use bulk effects; see bulk.go
+	early       bool // regions are led where pd is, so that most cuts are early; see early.go
+	loseEarly   int  // one in so many early parts is followed by a fault of its region's leader
+	hasty       bool // early cuts time out so soon that a lost or late message drops one
+	singleEarly bool // two writes are too many bytes for an early part, unless the store is short of CPU
+	shortOfCPU  int  // it is in so many ticks of shortOfCPUPeriod
+	lateEarly   int  // one in so many early parts is late, but not for long enough to cause an election
+	loseNotice  int  // one in so many kept cuts is followed by a fault of pd's leader
+	direct      bool // most transactions qualify for a direct attempt; see direct.go
+	firstPuts   bool // requests through routers are puts with a lease, so that they register directly
+	ahead       int  // steps for which a slow read ahead of evaluation pauses, 0 for no such reads; see readahead.go
+	watches     int  // of 1,000 steps
+	narrow      bool // most watches are of one key, so that remote feeds are filtered
+	leases      int  // of 1,000 steps
+	anew        int  // of 100 leases whose time is up and that a client ends at the same moment, to grant them anew
+	leave       int  // one in so many clients of leases that are not renewed goes to another store
+	depose      int  // leaders that are deposed and do not know
 	// lag is for how many steps a watch may stay with a store that lags (W2), 0 for any: until the store
 	// knows that it hears of no leader, and its gateway has waited for three election timeouts more.
 	lag    int
@@ -415,6 +417,11 @@ var aims = map[string]aim{
 	"earlytiny": vary(func(a *aim) {
 		a.early, a.loseEarly, a.loseNotice, a.tiny, a.txns, a.flush, a.checkpoint = true, 20, 20, true, 10, 60, 8
 		a.hasty, a.lateEarly = true, 3
+	}),
+	// Batches that are early only while their store is short of CPU, which changes while they are in flight.
+	"earlybatches": vary(func(a *aim) {
+		a.early, a.direct, a.hasty, a.lateEarly, a.loseEarly, a.loseNotice = true, true, true, 3, 20, 20
+		a.singleEarly, a.shortOfCPU, a.stores = true, shortOfCPUPeriod/2, []int{3}
 	}),
 	// Early cuts that are dropped all the time, among transactions and leases, with few other faults.
 	"earlydrop": vary(func(a *aim) {

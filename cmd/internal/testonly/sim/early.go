@@ -6,7 +6,7 @@ import (
 	"braid/raftstore/raftid"
 )
 
-var earlyAims = []string{"early", "earlylost", "earlymixed", "earlymembers", "earlytiny", "earlyrepair", "earlydrop", "earlytxns", "earlydown", "earlyrecover"}
+var earlyAims = []string{"early", "earlylost", "earlymixed", "earlymembers", "earlytiny", "earlyrepair", "earlydrop", "earlytxns", "earlydown", "earlyrecover", "earlybatches"}
 
 var earlyMutants = []Mutant{
 	{"earlywhilebehind", "Y1", "earlydown", []string{"Y1: region"},
@@ -47,6 +47,11 @@ func (w *World) stepEarly() {
 		s.groups[d.ID].in.Offer, s.groups[d.ID].ready = peer.Replica, true
 	}
 }
+
+// shortOfCPU lets the store offer larger batches early in some ticks.
+func (s *store) shortOfCPU() bool { return s.ticks%shortOfCPUPeriod < s.w.aim.shortOfCPU }
+
+const shortOfCPUPeriod = 16
 
 // coupled follows a turn that has offered an early part. Some of those entries are late, and some are lost because the
 // followers elect another leader.

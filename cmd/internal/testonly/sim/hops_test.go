@@ -10,6 +10,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
 
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
@@ -27,6 +28,33 @@ type cost struct{ hops, syncs int }
 type idleCluster struct {
 	*World
 	t *testing.T
+}
+
+// withIdleCluster runs fn on a cluster whose first store leads pd, and whose second leads nothing.
+func withIdleCluster(t *testing.T, stores int, change func(*aim), fn func(idleCluster)) {
+	aims[t.Name()] = vary(func(a *aim) {
+		a.stores, a.replicas, a.regions = []int{stores}, []int{5}, 3
+		a.early, a.direct, a.control, a.leases = true, true, true, 0
+		change(a)
+	})
+	defer delete(aims, t.Name())
+	cryptotest.SetGlobalRandom(t, 1)
+	synctest.Test(t, func(t *testing.T) {
+		c := idleCluster{newWorld(Config{Seed: 1, Aim: t.Name()}), t}
+		defer c.stopRouters()
+		c.calm, c.quiet = true, true
+		c.await("the cluster version", c.raised)
+		pd := c.stores[0]
+		c.lead(raftid.PDGroup, pd)
+		for i, d := range slices.Clone(c.regions) {
+			leader := pd
+			if stores > len(d.Peers) {
+				leader = c.stores[2+i] // another voter of pd, so that the order comes in one hop
+			}
+			c.lead(d.ID, leader)
+		}
+		fn(c)
+	})
 }
 
 // await runs the cluster until a condition holds.
@@ -156,33 +184,48 @@ func TestHopsAndSyncs(t *testing.T) {
 		{"nine nodes", 9, 0, twoRounds},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			aims[t.Name()] = vary(func(a *aim) {
-				a.stores, a.replicas, a.regions = []int{tc.stores}, []int{5}, 3
-				a.early, a.direct, a.control, a.leases = true, true, true, 0
-			})
-			defer delete(aims, t.Name())
-			cryptotest.SetGlobalRandom(t, 1)
-			synctest.Test(t, func(t *testing.T) {
-				c := idleCluster{newWorld(Config{Seed: 1, Aim: t.Name()}), t}
-				defer c.stopRouters()
-				c.calm, c.quiet = true, true
-				c.await("the cluster version", c.raised)
-				pd, client := c.stores[0], c.stores[1]
-				c.lead(raftid.PDGroup, pd)
-				for i, d := range slices.Clone(c.regions) {
-					leader := pd
-					if tc.stores > len(d.Peers) {
-						leader = c.stores[2+i] // another voter of pd, so that the order comes in one hop
-					}
-					c.lead(d.ID, leader)
-				}
+			withIdleCluster(t, tc.stores, func(*aim) {}, func(c idleCluster) {
 				for _, s := range c.stores[tc.stores-tc.down:] {
 					s.crash()
 				}
-				for name, got := range c.operations(client) {
+				for name, got := range c.operations(c.stores[1]) {
 					if got != tc.want[name] {
-						t.Errorf("%s: %+v, want %+v", name, got, tc.want[name])
+						c.t.Errorf("%s: %+v, want %+v", name, got, tc.want[name])
 					}
+				}
+			})
+		})
+	}
+}
+
+// TestSyncsOfABurst counts the syncs that the last of some concurrent puts waits for, on three nodes.
+func TestSyncsOfABurst(t *testing.T) {
+	for _, tc := range []struct {
+		name                   string
+		shortOfCPU             int
+		puts, valueBytes, want int
+	}{
+		{"one put", 0, 1, 10, 1},
+		{"a batch", 0, 3, 10, 2},
+		{"a batch, short of CPU", shortOfCPUPeriod, 3, 10, 1},
+		{"large puts, short of CPU", shortOfCPUPeriod, 3, 300, 2},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			limits := func(a *aim) { a.singleEarly, a.shortOfCPU = true, tc.shortOfCPU }
+			withIdleCluster(t, 3, limits, func(c idleCluster) {
+				burst := func(ctx context.Context, r *router.Router) error {
+					var puts errgroup.Group
+					for i := range tc.puts {
+						puts.Go(func() error {
+							_, err := r.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{plainPut(key(i), make([]byte, tc.valueBytes))}})
+							return err
+						})
+					}
+					return puts.Wait()
+				}
+				c.measure(c.stores[1], burst) // the gateway finds the leaders
+				if got := c.measure(c.stores[1], burst); got.syncs != tc.want {
+					c.t.Errorf("%+v, want %d syncs", got, tc.want)
 				}
 			})
 		})

@@ -33,6 +33,9 @@ func (w *World) regionLimits() region.Limits {
 			l.StandBackTicks *= n
 		}
 	}
+	if a.singleEarly {
+		l.EarlyBytesMax, l.EarlyBatchBytesMax = 512, 2<<10
+	}
 	if a.direct {
 		l.PipelinePreparesMax = 1
 	}

@@ -49,7 +49,7 @@ func (s *store) startOracle(regions *host.Config) (err error) {
 	}
 	regions.Subscriber, regions.Replica.Order = pdClient{s.client, s}, s.client
 	if !w.cfg.NoPolicies {
-		regions.Replica.Early = s.pd
+		regions.Replica.Early, regions.Replica.ShortOfCPU = s.pd, s.shortOfCPU
 	}
 	regions.Replica.SharedFsync = s.pd.SharedFsync
 	if w.mut.sharedFsync {

@@ -3,7 +3,6 @@
 package shapes
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
@@ -18,22 +18,22 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
-// bystanderPeriod is the time between the small puts, which do not wait for each other.
+// bystanderPeriod is the time between the small requests of one kind, which do not wait for each other.
 const bystanderPeriod = 20 * time.Millisecond
 
-// TestBystander measures small puts to one region, while other clients write as many large values as they can to another.
+// TestBystander measures small puts and gets in one region, while other clients write as many large values as they can to another.
 func TestBystander(t *testing.T) {
 	for _, link := range []struct {
 		name  string
 		bytes rate.Limit
-	}{{"unlimited links", rate.Inf}, {"links of 8 MiB/s", 8 << 20}} {
+	}{{"unlimited links", rate.Inf}, {"links of 32 MiB/s", 32 << 20}, {"links of 8 MiB/s", 8 << 20}} {
 		t.Run(link.name, func(t *testing.T) {
 			all := systems(t, 2)
 			var stores []*store
 			for _, sys := range all {
 				stores = append(stores, startNarrow(t, sys, link.bytes))
 			}
-			printRounds("Small puts, "+link.name, all, func(i int) []figure {
+			printRounds("Small requests, "+link.name, all, func(i int) []figure {
 				return slices.Concat(stores[i].putBeside(4, 256), stores[i].putBeside(32, 30), stores[i].putBeside(256, 4))
 			})
 		})
@@ -70,22 +70,27 @@ func (s *store) putBeside(writers, kiB int) []figure {
 			return err
 		})
 	}
-	began, times := time.Now(), make([]time.Duration, scaled(150))
-	putSmall := func(ctx context.Context, i int) error {
-		sent := time.Now()
-		_, err := light.Put(ctx, fmt.Sprint(slot(slots-1), i), smallValue)
-		times[i] = time.Since(sent)
-		return err
+	began, puts, gets := time.Now(), make([]time.Duration, scaled(150)), make([]time.Duration, scaled(150))
+	timed := func(op clientv3.Op, took *time.Duration) func() error {
+		return func() error {
+			sent := time.Now()
+			_, err := light.Do(ctx, op)
+			*took = time.Since(sent)
+			return err
+		}
 	}
-	for i := 0; i < len(times) && proc.Wait(ctx, bystanderPeriod) == nil; i++ {
-		group.Go(func() error { return putSmall(ctx, i) })
+	for i := 0; i < len(puts) && proc.Wait(ctx, bystanderPeriod) == nil; i++ {
+		group.Go(timed(clientv3.OpPut(fmt.Sprint(slot(slots-1), i), smallValue), &puts[i]))
+		group.Go(timed(clientv3.OpGet(slot(slots-1)), &gets[i]))
 	}
 	stopped.Store(true)
 	tc.Must(s.T, group.Wait())
 	name := func(what string) string { return fmt.Sprintf("Beside %d writers of %d KiB, %s", writers, kiB, what) }
 	return []figure{
-		{name("p50 in ms"), percentile(times, 50)},
-		{name("p99 in ms"), percentile(times, 99)},
+		{name("put p50 in ms"), percentile(puts, 50)},
+		{name("put p99 in ms"), percentile(puts, 99)},
+		{name("get p50 in ms"), percentile(gets, 50)},
+		{name("get p99 in ms"), percentile(gets, 99)},
 		{name("their MiB/s"), float64(written.Load()) / (1 << 20) / time.Since(began).Seconds()},
 	}
 }
