@@ -48,6 +48,7 @@ func summarySuite() []stage {
 		{name: "count", about: "counts of new ranges during writes, and one repeated count", measure: summaryCounts},
 		{name: "memory", about: "memory and regions after the stages above", passive: true, measure: footprint},
 		{name: "start", about: "bulk load, and restart after kill -9", restarted: true, measure: startTimes},
+		{name: "first-gets", about: "linearizable gets of 1,000 clients, of all keys, without a warm-up", restarted: true, measure: firstGets},
 		{name: "latency", about: "puts and gets of one client, at each node, and puts of 16", restarted: true, measure: loneClient},
 		{name: "watch", about: "watch latency at 1,000 puts/s", restarted: true, measure: watchLatency},
 		{name: "first-count", about: "counts of keys that no count or list has covered, during writes", restarted: true, measure: firstCounts},
@@ -310,6 +311,17 @@ func summaryGets(ctx context.Context, s *side) ([]value, error) {
 	}
 	return append(all.saturated("get", "linearizable gets, 1,000 clients", 1.2), light.throughput(sectionUncached, "linearizable gets, 16 clients", 0),
 		few.throughput(sectionCached, "linearizable gets of 1,000 keys, 1,000 clients", 1.2), memory), nil
+}
+
+// firstGets meets the empty caches of a restart.
+func firstGets(ctx context.Context, s *side) ([]value, error) {
+	j := s.job(s.sized("get"), 1000, 0.1)
+	j.warmUp = 0
+	r, err := s.complete(ctx, j)
+	if err != nil {
+		return nil, err
+	}
+	return r.saturated("first get", "first linearizable gets after a restart, 1,000 clients", 1), nil
 }
 
 func pagedLists(ctx context.Context, s *side) ([]value, error) {
