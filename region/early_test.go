@@ -71,3 +71,16 @@ func TestFate(t *testing.T) {
 		t.Errorf("an entry of another incarnation is %v", got)
 	}
 }
+
+func TestEarlyBytesMax(t *testing.T) {
+	limits := Limits{EarlyBytesMax: 10, EarlyBatchBytesMax: 45}
+	for _, tc := range []struct {
+		shortOfCPU   bool
+		writes, want int
+	}{{false, 1, 10}, {false, 4, 10}, {true, 1, 10}, {true, 4, 40}, {true, 5, 45}} {
+		ld := leader{lim: &limits, cfg: &Config{ShortOfCPU: func() bool { return tc.shortOfCPU }}}
+		if got := ld.earlyBytesMax(tc.writes); got != tc.want {
+			t.Errorf("%+v: got %d", tc, got)
+		}
+	}
+}
