@@ -24,12 +24,16 @@ type convoyNode struct {
 	receive  func(raftid.StoreID, []byte)
 	convoys  atomic.Int32 // received batches with messages of two regions and pd
 	deferred atomic.Int32 // records of regions that started no write
+	ordinary atomic.Int64 // bytes that it has sent without pd's priority
 	log      *wal.Log
 	store    *Store
 	machines map[raftid.GroupID]*scripted
 }
 
-func (n *convoyNode) SendRaft(to raftid.StoreID, _ bool, b []byte) bool {
+func (n *convoyNode) SendRaft(to raftid.StoreID, urgent bool, b []byte) bool {
+	if !urgent {
+		n.ordinary.Add(int64(len(b)))
+	}
 	if batch, err := raftwire.NewBatch(b); err == nil && len(convoyOf(*batch)) == 2 {
 		n.peers[to].convoys.Add(1)
 	}
@@ -197,6 +201,29 @@ func TestConvoySharesSyncAndBatch(t *testing.T) {
 	}
 	if exact <= rounds/2 {
 		t.Errorf("%d of %d rounds took one sync on each store and one batch to each follower", exact, rounds)
+	}
+}
+
+func TestLargeConvoyKeepsPDsPriority(t *testing.T) {
+	const rounds, entryBytes = 10, batchBytes + 1
+	leader, awaitCommit := convoyCluster(t)
+	proposeLarge := func(h Handle) bool {
+		h.Couple()
+		_, _, err := h.Propose(make([]byte, entryBytes))
+		return err == nil
+	}
+	for round := range uint64(rounds) {
+		leader.machines[raftid.PDGroup].run(func(h Handle) bool {
+			leader.machines[2].run(proposeLarge)
+			leader.machines[3].run(proposeLarge)
+			return summonRegions(h)
+		}, proposeAssembled)
+		leader.store.Wake(raftid.PDGroup)
+		awaitCommit(round+2, raftid.PDGroup, 2, 3)
+	}
+	// A region that gets a turn of its own may miss the convoy.
+	if sent, overtaken := int64(rounds*4), leader.ordinary.Load()/entryBytes; overtaken >= sent/2 {
+		t.Errorf("%d of %d entries were sent without the priority of their cut", overtaken, sent)
 	}
 }
 

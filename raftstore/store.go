@@ -179,6 +179,7 @@ func NewStore(cfg StoreConfig) *Store {
 	s.life.idle = sync.NewCond(&s.life.Mutex)
 	s.queue.init()
 	s.convoy.held = *newOutbox(s)
+	s.convoy.held.mixed = true
 	for range cfg.Workers {
 		s.wg.Go(s.work)
 	}

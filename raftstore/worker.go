@@ -99,7 +99,7 @@ type outbox struct {
 	later   []Deferred
 	since   time.Time // the first of later is there
 	out     Output
-	mixed   bool // pd's messages join those of regions that are in the batches (Y8)
+	mixed   bool // the batches are a convoy, which pd's messages join (Y8)
 }
 
 func newOutbox(s *Store) *outbox { return &outbox{store: s, batches: make(map[destination]*outBatch)} }
@@ -301,6 +301,7 @@ func (b *outbox) batch(r *replica, to raftid.ReplicaID, heartbeats bool) *outBat
 		b.batches[id] = batch
 	}
 	if len(batch.b) > 0 && (len(batch.b) > batchBytes || r.urgent != batch.urgent && !b.mixed) {
+		batch.urgent = batch.urgent || b.mixed // a cut that overtook its entries would time out the sooner
 		b.send(id, batch)
 	}
 	batch.urgent = r.urgent
