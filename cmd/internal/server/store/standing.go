@@ -40,7 +40,7 @@ type Standing struct {
 }
 
 func newStanding(cfg *Config) *Standing {
-	s := &Standing{cfg: cfg, origin: time.Now()}
+	s := &Standing{cfg: cfg, origin: time.Now(), cpu: cfg.CPUUsed()}
 	timeout := cfg.Tick * time.Duration(cfg.ElectionTicks)
 	s.judge = standing.NewJudge(standing.Config{Rest: cfg.Rest, ElectionTimeout: timeout, Declared: cfg.LastChoice}, cfg.History, s.origin)
 	cfg.Registry.MustRegister(s)

@@ -21,7 +21,7 @@ func TestStandingMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		registry := prometheus.NewRegistry()
 		crashed := standing.History{Crashes: 3, LastCrash: time.Now().Unix()}
-		s := newStanding(&Config{Registry: registry, Network: network, Rest: 10 * time.Minute, LastChoice: true, History: crashed})
+		s := newStanding(&Config{Registry: registry, Network: network, Rest: 10 * time.Minute, LastChoice: true, History: crashed, Tuning: Tuning{CPUUsed: cpuUsed}})
 		// Whether it is declared or has a long timeout; an undone transfer; the time left for blocked, restarts and slow;
 		// and the round trip.
 		expect := func(want ...float64) {
