@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+	"github.com/dustin/go-humanize/english"
 )
 
 // Report is the result of a run. Times are in milliseconds.
@@ -160,8 +161,8 @@ func (r *Report) Print(w io.Writer) error {
 	if r.Interrupted {
 		ended = ", interrupted"
 	}
-	fmt.Fprintf(w, "%s at %s: %d clients on %d connections, %s, %.1f s measured%s\n\n",
-		r.Load, strings.Join(r.Endpoints, ","), r.Clients, r.Connections, loop, r.Seconds, ended)
+	fmt.Fprintf(w, "%s at %s: %s on %s, %s, %.1f s measured%s\n\n",
+		r.Load, strings.Join(r.Endpoints, ","), english.Plural(r.Clients, "client", ""), english.Plural(r.Connections, "connection", ""), loop, r.Seconds, ended)
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(tw, "\tcount\tper second\tmean\tp50\tp90\tp99\tp99.9\tmax\t")
 	for _, k := range r.Kinds {
