@@ -106,6 +106,7 @@ func (q *sendQueue) takeFrames(max int) []frame {
 		} else {
 			l.frames = l.frames[n:]
 			signal(q.some)
+			break // a group's later message in the next lane would overtake its entries
 		}
 	}
 	return out

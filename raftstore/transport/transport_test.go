@@ -154,6 +154,22 @@ func TestFramesInOrder(t *testing.T) {
 	}
 }
 
+func TestNothingOvertakesALargeUrgentFrame(t *testing.T) {
+	q := newSendQueue(1000)
+	q.setUp(true)
+	for _, f := range []frame{{KindOrder, make([]byte, 60)}, {KindOrder, make([]byte, 60)}, {KindRaft, nil}} {
+		if !q.push(f) {
+			t.Fatal("the queue refused a frame")
+		}
+	}
+	if fs := q.takeFrames(100); len(fs) != 1 {
+		t.Fatalf("the first message has %v", fs)
+	}
+	if fs := q.takeFrames(100); len(fs) != 2 || fs[0].kind != KindOrder || fs[1].kind != KindRaft {
+		t.Fatalf("the second message has %v", fs)
+	}
+}
+
 func TestQueueLimits(t *testing.T) {
 	q := newSendQueue(1000)
 	if q.push(frame{KindRaft, nil}) {
