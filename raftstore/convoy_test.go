@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -224,6 +225,36 @@ func TestLargeConvoyKeepsPDsPriority(t *testing.T) {
 	// A region that gets a turn of its own may miss the convoy.
 	if sent, overtaken := int64(rounds*4), leader.ordinary.Load()/entryBytes; overtaken >= sent/2 {
 		t.Errorf("%d of %d entries were sent without the priority of their cut", overtaken, sent)
+	}
+}
+
+// laneRecorder notes which batches had pd's priority.
+type laneRecorder struct {
+	Transport
+	urgent []bool
+}
+
+func (l *laneRecorder) SendRaft(_ raftid.StoreID, urgent bool, _ []byte) bool {
+	l.urgent = append(l.urgent, urgent)
+	return true
+}
+
+func TestConvoyLeavesABacklogWithoutPriority(t *testing.T) {
+	const lastBeforeTurn = 10
+	lanes := &laneRecorder{}
+	box := newOutbox(&Store{cfg: StoreConfig{Transport: lanes}})
+	box.mixed = true
+	group := &Group{addresses: []Address{{Replica: 2, Store: 2}}}
+	send := func(r *replica, after uint64, bytes int) {
+		box.add(r, &Output{Messages: []*raftpb.Message{{
+			Type: raftpb.MsgApp.Enum(), To: new(uint64(2)), Index: &after, Entries: []*raftpb.Entry{{Data: make([]byte, bytes)}},
+		}}})
+	}
+	send(&replica{id: 2, group: group, lastBeforeTurn: lastBeforeTurn}, lastBeforeTurn-1, batchBytes)
+	send(&replica{id: 3, group: group, lastBeforeTurn: lastBeforeTurn}, lastBeforeTurn, batchBytes)
+	send(&replica{id: raftid.PDGroup, group: group, urgent: true}, 0, 1)
+	if want := []bool{false, true, true}; !slices.Equal(lanes.urgent, want) {
+		t.Errorf("the priorities of an old entry, a new one and the cut are %v, want %v", lanes.urgent, want)
 	}
 }
 

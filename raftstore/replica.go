@@ -38,6 +38,8 @@ type replica struct {
 	}
 
 	// The owner's.
+	lastBeforeTurn uint64 // the log's last index when the current turn began
+
 	spare        Input  // swapped with the mailbox's
 	ticking      bool   // in Store.awake
 	peersVersion uint64 // of seen.stores

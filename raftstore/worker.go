@@ -123,6 +123,8 @@ func keepsLeader(t raftpb.MessageType) bool {
 type outBatch struct {
 	b      []byte
 	urgent bool
+	// catchUp means that the batch has entries of earlier turns, which only a follower that lags still needs.
+	catchUp bool
 	// apps are the replicas whose appends are in the batch: raft is told when it is dropped.
 	apps []unsent
 }
@@ -201,6 +203,7 @@ func (s *Store) turn(r *replica, box *outbox) {
 	s.stats.turns.Add(1)
 	out := &box.out
 	out.Reset()
+	r.lastBeforeTurn = r.group.LastIndex()
 	began := time.Now()
 	r.group.Process(in, out)
 	r.worked.Add(int64(time.Since(began)))
@@ -272,6 +275,7 @@ func (b *outbox) add(r *replica, out *Output) {
 			batch.b = raftwire.AppendItem(batch.b, r.id, m)
 			if m.GetType() == raftpb.MsgApp {
 				batch.apps = append(batch.apps, unsent{r, to})
+				batch.catchUp = batch.catchUp || len(m.GetEntries()) > 0 && m.GetIndex() < r.lastBeforeTurn
 			}
 			b.store.stats.messages.Add(1)
 		}
@@ -301,7 +305,8 @@ func (b *outbox) batch(r *replica, to raftid.ReplicaID, heartbeats bool) *outBat
 		b.batches[id] = batch
 	}
 	if len(batch.b) > 0 && (len(batch.b) > batchBytes || r.urgent != batch.urgent && !b.mixed) {
-		batch.urgent = batch.urgent || b.mixed // a cut that overtook its entries would time out the sooner
+		// A cut that overtook its entries would time out the sooner. But a slow follower's backlog must not fill pd's lane.
+		batch.urgent = batch.urgent || b.mixed && !batch.catchUp
 		b.send(id, batch)
 	}
 	batch.urgent = r.urgent
@@ -333,7 +338,7 @@ func (b *outbox) send(to destination, batch *outBatch) {
 		}
 	}
 	clear(batch.apps)
-	batch.b, batch.apps = nil, batch.apps[:0] // the transport keeps the bytes
+	batch.b, batch.apps, batch.catchUp = nil, batch.apps[:0], false // the transport keeps the bytes
 }
 
 // receive takes a batch from another store.
