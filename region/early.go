@@ -71,6 +71,11 @@ func (ld *leader) awaitsCut(h raftstore.Handle) bool {
 	if len(ld.queue) == 0 || ld.clock-ld.queue[0].since >= gatherTicksMax {
 		return false
 	}
+	return ld.queueIsSmall() && ld.failsWithPD(h) && ld.cfg.Early.AwaitCut(ld.id)
+}
+
+// queueIsSmall reports whether the queue has at most half of the bytes that may be offered.
+func (ld *leader) queueIsSmall() bool {
 	room := ld.earlyBytesMax(len(ld.queue)) / 2
 	for _, w := range ld.queue {
 		room -= w.size
@@ -78,7 +83,7 @@ func (ld *leader) awaitsCut(h raftstore.Handle) bool {
 			return false
 		}
 	}
-	return ld.failsWithPD(h) && ld.cfg.Early.AwaitCut(ld.id)
+	return true
 }
 
 // offerEarly offers pd the entries that coupleEarly has chosen, now that they are appended.

@@ -84,3 +84,20 @@ func TestEarlyBytesMax(t *testing.T) {
 		}
 	}
 }
+
+func TestLargerQueueAwaitsACutWhileCPUIsShort(t *testing.T) {
+	limits := Limits{EarlyBytesMax: 10, EarlyBatchBytesMax: 45}
+	for _, tc := range []struct {
+		shortOfCPU bool
+		writes     int
+		want       bool
+	}{{false, 1, true}, {false, 2, false}, {true, 5, true}, {true, 6, false}} {
+		ld := leader{lim: &limits, cfg: &Config{ShortOfCPU: func() bool { return tc.shortOfCPU }}}
+		for range tc.writes {
+			ld.queue = append(ld.queue, &Write{size: 4})
+		}
+		if got := ld.queueIsSmall(); got != tc.want {
+			t.Errorf("%+v: got %v", tc, got)
+		}
+	}
+}
