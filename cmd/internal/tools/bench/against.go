@@ -6,6 +6,8 @@ import (
 	"io"
 	"slices"
 	"text/tabwriter"
+
+	"github.com/dustin/go-humanize/english"
 )
 
 // Versus is the result of rounds that two stores took in turn.
@@ -94,7 +96,8 @@ var versusColumns = []struct {
 // Print writes the comparison for people: medians, and the ratios of the rounds with their spread.
 func (v *Versus) Print(w io.Writer) error {
 	first := v.Rounds[0][0]
-	fmt.Fprintf(w, "%s: %d clients on %d connections, %d rounds of %.1f s in turn\n", first.Load, first.Clients, first.Connections, len(v.Rounds[0]), first.Seconds)
+	fmt.Fprintf(w, "%s: %s on %s, %s of %.1f s in turn\n", first.Load, english.Plural(first.Clients, "client", ""),
+		english.Plural(first.Connections, "connection", ""), english.Plural(len(v.Rounds[0]), "round", ""), first.Seconds)
 	for side, name := range v.Names {
 		fmt.Fprintf(w, "%s: %s\n", letter(side), name)
 	}

@@ -38,7 +38,7 @@ var sectionOrder = []string{sectionRealistic, sectionKubernetes, sectionUncached
 
 func summarySuite() []stage {
 	// Reads follow the writes, so that they do not see a freshly loaded store. Light loads follow a restart, so that
-	// what a heavy one leaves behind does not delay them.
+	// the background work of heavy writes does not delay them.
 	stages := []stage{
 		{name: "puts", about: "puts of 1,000 clients, to all keys and to a cached few", measure: summaryPuts},
 		{name: "txn", about: "transactions over regions", measure: summaryTxns},
