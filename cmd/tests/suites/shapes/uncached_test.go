@@ -27,6 +27,11 @@ func TestUncachedGets(t *testing.T) {
 	key := func(i int) string { return fmt.Sprintf("%s%07d", spread(i, keys), i) }
 	var stores []*store
 	for _, sys := range all {
+		if sys.bin == tc.Etcd(t) {
+			// etcd keeps 5,000 log entries in memory, which would be all the data. A stall near its limit must not
+			// cause an election, because that fails a write.
+			sys.args = append(sys.args, "--snapshot-catchup-entries=100", "--election-timeout=10000")
+		}
 		c := tc.New(t, bounds, sys.bin, 3, sys.args...)
 		for _, n := range c.Nodes {
 			n.Wrap = bounds.MemoryCgroup(t, uncachedLimit)
