@@ -19,7 +19,7 @@ type ScaleRow struct {
 	SchedulerBusy bool     `json:"scheduler_busy,omitempty"`
 	Settling      Settling `json:"settling,omitzero"`
 
-	// Result is the sample with the median rate, and Rates has the rate of each sample in their order.
+	// Result is the sample with the median rate, but has the failures of all. Rates has each sample's rate, in their order.
 	Result *RowResult `json:"result"`
 	Rates  []float64  `json:"rates,omitempty"`
 	// BeforeSplit is the result on the new cluster, with the scheduler paused.
@@ -61,11 +61,14 @@ type SteadyResult struct {
 
 // setSamples takes the lower of the two middle samples if their number is even.
 func (row *ScaleRow) setSamples(samples []*RowResult) {
+	var failed int64
 	for _, s := range samples {
 		row.Rates = append(row.Rates, s.PerSecond)
+		failed += s.Failed
 	}
 	sorted := slices.SortedFunc(slices.Values(samples), func(a, b *RowResult) int { return cmp.Compare(a.PerSecond, b.PerSecond) })
 	row.Result = sorted[(len(sorted)-1)/2]
+	row.Result.Failed = failed
 }
 
 func (row *ScaleRow) rateText() string {

@@ -54,6 +54,18 @@ func TestRowHasTheMedianSampleAndTheRange(t *testing.T) {
 	}
 }
 
+func TestRowCountsTheFailuresOfAllSamples(t *testing.T) {
+	var row ScaleRow
+	row.setSamples([]*RowResult{
+		{ScaleResult: ScaleResult{PerSecond: 90, Failed: 19}},
+		{ScaleResult: ScaleResult{PerSecond: 150, Failed: 1}},
+		{ScaleResult: ScaleResult{PerSecond: 230}},
+	})
+	if row.Result.Failed != 20 {
+		t.Errorf("%d requests failed, want 20", row.Result.Failed)
+	}
+}
+
 func TestPlotShowsTheChosenLoads(t *testing.T) {
 	r := &ScaleReport{Loads: ScaleLoads{"list", "kubernetes"}}
 	r.addRows([]ScaleRow{tableRow("list", Multi, 9, 437), tableRow("list", Etcd, 3, 123), tableRow(loadBarePut, Multi, 9, 751)})
