@@ -40,7 +40,8 @@ func TestBystander(t *testing.T) {
 	}
 }
 
-// startNarrow starts three members, each of which receives so many bytes per second from its peers.
+// startNarrow starts three members. The connections that are dialed to a member share so many bytes per second in each
+// direction. Braid's leader dials its followers, but etcd's followers dial their leader, and so get half as much each.
 func startNarrow(t *testing.T, sys system, bytes rate.Limit) *store {
 	c := tc.New(t, bounds, sys.bin, 3, sys.args...)
 	var peers []string
