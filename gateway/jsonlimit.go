@@ -162,6 +162,11 @@ func (j *jsonStream) endMessage(err error) {
 	case !j.begun && !errors.Is(err, io.EOF):
 		j.cancel(streamRefusal{status.Error(codes.InvalidArgument, err.Error())})
 	}
+	if _, refused := errors.AsType[streamRefusal](context.Cause(j.ctx)); refused {
+		// The caller closes the call's sending side next. If that overtook the cancellation, a stream of keep-alives
+		// would end without an error.
+		<-j.traffic.json.Done()
+	}
 }
 
 // refuseJSON responds to a request whose body has not been read.
