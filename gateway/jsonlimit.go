@@ -50,7 +50,7 @@ func (s *Server) boundJSON(routes *gw.ServeMux) http.Handler {
 			defer cancel(nil)
 			defer drainRefused(ctx, w, r.Body)
 			r = r.WithContext(ctx)
-			r.Body = &jsonStream{ReadCloser: r.Body, s: s, traffic: tr, ctx: ctx, cancel: cancel}
+			r.Body = &jsonStream{ReadCloser: r.Body, s: s, traffic: tr, ctx: ctx, cancel: cancel, outlastsRequests: r.URL.Path == "/v3/watch"}
 		} else {
 			body, err := s.readJSON(r, tr)
 			if err != nil {
@@ -108,6 +108,8 @@ type jsonStream struct {
 	read    int                     // bytes of the current message
 	upload  *upload
 	begun   bool // a message was decoded
+	// outlastsRequests says that the call continues after its last request, until the client leaves.
+	outlastsRequests bool
 }
 
 // streamRefusal is the cause with which a jsonStream ends its call. It holds a gRPC error.
@@ -162,10 +164,15 @@ func (j *jsonStream) endMessage(err error) {
 	case !j.begun && !errors.Is(err, io.EOF):
 		j.cancel(streamRefusal{status.Error(codes.InvalidArgument, err.Error())})
 	}
-	if _, refused := errors.AsType[streamRefusal](context.Cause(j.ctx)); refused {
+	_, refused := errors.AsType[streamRefusal](context.Cause(j.ctx))
+	switch {
+	case refused:
 		// The caller closes the call's sending side next. If that overtook the cancellation, a stream of keep-alives
 		// would end without an error.
 		<-j.traffic.json.Done()
+	case err != nil && j.outlastsRequests:
+		// The caller reads no more, but only a read notices that the client has left. That also ends the call.
+		_, _ = io.Copy(io.Discard, j.ReadCloser)
 	}
 }
 

@@ -1,7 +1,10 @@
 package node
 
 import (
+	"bufio"
 	"errors"
+	"fmt"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -62,4 +65,50 @@ func TestWebSocket(t *testing.T) {
 		expect(dial("/v3/kv/range", http.Header{name: {value + login.Token}}), `{"key": "aw=="}`, `"dg=="`)
 	}
 	c.stop(n) // must not wait for the open watch
+}
+
+// As on etcd, text that is not JSON leaves the watches of earlier requests in place.
+func TestWatchWithMalformedRequestEndsWithItsClient(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	n := c.nodes[0]
+	c.start(n)
+	host := n.cfg.ListenClientURLs[0].Host
+	const create = `{"create_request": {"key": "aw=="}}`
+	// The HTTP server discards a short rest by itself.
+	malformed := strings.Repeat("text ", 100<<10)
+	check := func(name string, conn net.Conn, next func() ([]byte, error)) {
+		defer conn.Close()
+		c.noError(conn.SetReadDeadline(time.Now().Add(patience)))
+		for _, want := range []string{`"created"`, `"dg=="`} {
+			got, err := next()
+			if err != nil || !strings.Contains(string(got), want) {
+				t.Fatalf("%s: got %s, %v; want %s", name, got, err, want)
+			}
+			if want == `"created"` {
+				n.put("k", "v")
+			}
+		}
+		c.noError(conn.Close())
+		c.eventually("the watcher of "+name+" has ended", func() bool { return n.scrapeValue(watchersSeries) == 0 })
+	}
+
+	conn, err := net.Dial("tcp", host)
+	c.noError(err)
+	_, err = fmt.Fprintf(conn, "POST /v3/watch HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\n%s", host, len(create+malformed), create+malformed)
+	c.noError(err)
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	c.noError(err)
+	lines := bufio.NewReader(resp.Body)
+	check("a POST", conn, func() ([]byte, error) { return lines.ReadBytes('\n') })
+
+	socket, _, err := new(websocket.Dialer).Dial("ws://"+host+"/v3/watch", nil)
+	c.noError(err)
+	for _, message := range []string{create, "text"} {
+		c.noError(socket.WriteMessage(websocket.TextMessage, []byte(message)))
+	}
+	check("a WebSocket", socket.NetConn(), func() ([]byte, error) {
+		_, message, err := socket.ReadMessage()
+		return message, err
+	})
 }
