@@ -26,6 +26,9 @@ jobs:
         with:
           go-version-file: go.mod
           cache: false # it would save the runner's caches, and root has its own
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       # Two steps get Helm and SeaweedFS from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -129,8 +129,8 @@ func killChildren() error {
 			continue // the process has ended
 		}
 		// The format is "pid (name) state ppid ...", and the name may contain anything.
-		nameEnd := strings.LastIndexByte(string(stat), ')') + 1
-		fields := strings.Fields(string(stat[nameEnd:]))
+		process, afterName, _ := strings.CutLast(string(stat), ")")
+		fields := strings.Fields(afterName)
 		if len(fields) < 2 || fields[1] != strconv.Itoa(os.Getpid()) {
 			continue
 		}
@@ -138,7 +138,7 @@ func killChildren() error {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(os.Stderr, "killing process %s, which did not end\n", stat[:nameEnd])
+		fmt.Fprintf(os.Stderr, "killing process %s), which did not end\n", process)
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 			return err
 		}

@@ -41,10 +41,7 @@ func startOf(pid int) (string, error) {
 	if b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)); err == nil {
 		// The second field is the program's name in parentheses and may hold anything; the
 		// state is the first field after it and the start time the twentieth.
-		rest := string(b)
-		if i := strings.LastIndexByte(rest, ')'); i >= 0 {
-			rest = rest[i+1:]
-		}
+		_, rest, _ := strings.CutLast(string(b), ")")
 		f := strings.Fields(rest)
 		if len(f) < 20 {
 			return "", fmt.Errorf("/proc/%d/stat has %d fields", pid, len(f))

@@ -294,7 +294,8 @@ func processCPU(pid int) (time.Duration, error) {
 // parseCPU reads a line of /proc/PID/stat.
 func parseCPU(stat string) (time.Duration, error) {
 	// The second field is the program's name in brackets and may contain spaces.
-	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
+	_, afterName, _ := strings.CutLast(stat, ")")
+	fields := strings.Fields(afterName)
 	if len(fields) < 13 {
 		return 0, fmt.Errorf("/proc stat line with %d fields", len(fields))
 	}
