@@ -179,7 +179,8 @@ func (s *Server) handleJSON(mux *http.ServeMux) error {
 		return fmt.Errorf("gateway: %w", err)
 	}
 	s.json = conn
-	routes := gw.NewServeMux(gw.WithMetadata(jsonMetadata), gw.WithStreamErrorHandler(streamStatus), gw.WithMarshalerOption(gw.MIMEWildcard, &gw.HTTPBodyMarshaler{
+	// As on etcd, a header such as Grpc-Metadata-Token becomes the call's metadata.
+	routes := gw.NewServeMux(gw.WithLegacyHeaderMatching(), gw.WithMetadata(jsonMetadata), gw.WithStreamErrorHandler(streamStatus), gw.WithMarshalerOption(gw.MIMEWildcard, &gw.HTTPBodyMarshaler{
 		Marshaler: boundedMarshaler{&gw.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},

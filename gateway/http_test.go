@@ -182,6 +182,27 @@ func TestJSON(t *testing.T) {
 }
 
 // TestAccess refuses foreign host names over plain HTTP and foreign origins everywhere.
+func TestJSONHeadersBecomeMetadata(t *testing.T) {
+	f := start(t, nil)
+	f.cluster.leader.Store(0)
+	for requireLeader, want := range map[string]int{"true": http.StatusServiceUnavailable, "false": http.StatusOK} {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+f.addr+"/v3/kv/range", strings.NewReader(`{"key": "aw==", "serializable": true}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		req.Close = true
+		req.Header.Set("Grpc-Metadata-Hasleader", requireLeader)
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if resp.StatusCode != want {
+			t.Errorf("Grpc-Metadata-Hasleader: %s: status %d, want %d", requireLeader, resp.StatusCode, want)
+		}
+	}
+}
+
 func TestAccess(t *testing.T) {
 	f := start(t, func(c *gateway.Config) {
 		c.HostWhitelist = []string{"good"}

@@ -46,6 +46,12 @@ func (s *Server) boundJSON(routes *gw.ServeMux) http.Handler {
 		tr.written = make(chan struct{}, 1)
 		// boundedMarshaler limits each message of a request stream.
 		if r.URL.Path == "/v3/watch" || r.URL.Path == "/v3/lease/keepalive" {
+			var err error
+			w, err = duplex(w, r)
+			if err != nil {
+				http.Error(w, err.Error(), http.StatusInternalServerError)
+				return
+			}
 			ctx, cancel := context.WithCancelCause(r.Context())
 			defer cancel(nil)
 			defer drainRefused(ctx, w, r.Body)

@@ -93,14 +93,19 @@ func TestWatchWithMalformedRequestEndsWithItsClient(t *testing.T) {
 		c.eventually("the watcher of "+name+" has ended", func() bool { return n.scrapeValue(watchersSeries) == 0 })
 	}
 
-	conn, err := net.Dial("tcp", host)
-	c.noError(err)
-	_, err = fmt.Fprintf(conn, "POST /v3/watch HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\n%s", host, len(create+malformed), create+malformed)
-	c.noError(err)
-	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	c.noError(err)
-	lines := bufio.NewReader(resp.Body)
-	check("a POST", conn, func() ([]byte, error) { return lines.ReadBytes('\n') })
+	for name, rest := range map[string]string{
+		"a POST":         fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(create+malformed), create+malformed),
+		"a chunked POST": fmt.Sprintf("Transfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n", len(create+malformed), create+malformed),
+	} {
+		conn, err := net.Dial("tcp", host)
+		c.noError(err)
+		_, err = fmt.Fprintf(conn, "POST /v3/watch HTTP/1.1\r\nHost: %s\r\n%s", host, rest)
+		c.noError(err)
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		c.noError(err)
+		lines := bufio.NewReader(resp.Body)
+		check(name, conn, func() ([]byte, error) { return lines.ReadBytes('\n') })
+	}
 
 	socket, _, err := new(websocket.Dialer).Dial("ws://"+host+"/v3/watch", nil)
 	c.noError(err)

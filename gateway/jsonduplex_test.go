@@ -1,0 +1,88 @@
+package gateway_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"strings"
+	"testing"
+	"time"
+
+	"braid/gateway"
+)
+
+// chunkedWatch is a watch over HTTP/1 whose request has no length.
+type chunkedWatch struct {
+	t        *testing.T
+	requests io.Writer
+	conn     *bufio.Reader
+}
+
+func beginChunkedWatch(t *testing.T, addr, headers string) chunkedWatch {
+	t.Helper()
+	conn, err := net.Dial("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	if err := conn.SetDeadline(time.Now().Add(30 * time.Second)); err != nil {
+		t.Fatal(err)
+	}
+	_, err = fmt.Fprintf(conn, "POST /v3/watch HTTP/1.1\r\nHost: %s\r\nTransfer-Encoding: chunked\r\n%s\r\n", addr, headers)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return chunkedWatch{t, httputil.NewChunkedWriter(conn), bufio.NewReader(conn)}
+}
+
+func (w chunkedWatch) send(text string) {
+	w.t.Helper()
+	if _, err := io.WriteString(w.requests, text); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w chunkedWatch) response(status int) *bufio.Reader {
+	w.t.Helper()
+	resp, err := http.ReadResponse(w.conn, nil)
+	if err != nil || resp.StatusCode != status {
+		w.t.Fatalf("got %v, %v; want status %d", resp, err, status)
+	}
+	return bufio.NewReader(resp.Body)
+}
+
+func TestJSONStreamRespondsWhileItsBodyIsOpen(t *testing.T) {
+	f := start(t, nil)
+	for name, headers := range map[string]string{"plain": "", "with Expect": "Expect: 100-continue\r\n"} {
+		t.Run(name, func(t *testing.T) {
+			const create = `{"create_request": {"key": "aw=="}}`
+			w := beginChunkedWatch(t, f.addr, headers)
+			if headers != "" {
+				w.response(http.StatusContinue)
+			}
+			w.send(create)
+			lines := w.response(http.StatusOK)
+			for range 2 {
+				line, err := lines.ReadString('\n')
+				if err != nil || !strings.Contains(line, `"created"`) {
+					t.Fatalf("got %q, %v; want a created watch", line, err)
+				}
+				w.send(create)
+			}
+		})
+	}
+}
+
+// The message exceeds the sockets' buffers, so its sender gets to read only if the server discards the rest.
+func TestRefusedChunkedStreamIsDrained(t *testing.T) {
+	f := start(t, func(c *gateway.Config) { c.MaxRequestBytes = 1 << 10 })
+	w := beginChunkedWatch(t, f.addr, "")
+	w.send(`{"unknown": "` + strings.Repeat("x", 32<<20) + `"}`)
+	line, err := w.response(http.StatusTooManyRequests).ReadString('\n')
+	if err != nil || !strings.Contains(line, "larger than max") {
+		t.Fatalf("got %q, %v; want the size limit's error", line, err)
+	}
+}
