@@ -181,7 +181,6 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-// TestAccess refuses foreign host names over plain HTTP and foreign origins everywhere.
 func TestJSONHeadersBecomeMetadata(t *testing.T) {
 	f := start(t, nil)
 	f.cluster.leader.Store(0)
@@ -203,6 +202,7 @@ func TestJSONHeadersBecomeMetadata(t *testing.T) {
 	}
 }
 
+// TestAccess refuses foreign host names over plain HTTP and foreign origins everywhere.
 func TestAccess(t *testing.T) {
 	f := start(t, func(c *gateway.Config) {
 		c.HostWhitelist = []string{"good"}

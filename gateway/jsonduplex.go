@@ -1,31 +1,68 @@
 package gateway
 
 import (
+	"errors"
+	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 )
 
 // duplex lets a JSON stream over HTTP/1 respond while its requests still arrive. Otherwise net/http waits for the end
-// of the body before the first response, or closes the body.
-func duplex(w http.ResponseWriter, r *http.Request) (http.ResponseWriter, error) {
+// of the body before the first response, or closes the body. The results replace w and the request's body.
+func duplex(w http.ResponseWriter, r *http.Request) (http.ResponseWriter, io.ReadCloser, error) {
 	if _, webSocket := w.(*messageWriter); webSocket || r.ProtoMajor != 1 {
-		return w, nil
+		return w, r.Body, nil
 	}
-	control := http.NewResponseController(w)
-	err := control.EnableFullDuplex()
+	call := &duplexCall{ResponseWriter: w, ReadCloser: r.Body}
+	err := http.NewResponseController(w).EnableFullDuplex()
 	if err != nil || r.ContentLength >= 0 || !strings.EqualFold(r.Header.Get("Expect"), "100-continue") {
-		return w, err
+		return call, call, err
 	}
 	// After an Expect header, net/http cannot send the response's header during a read of the body, which may stay
 	// open, as that of `curl -T .` does. The header therefore goes first, and errors appear only in the body.
 	w.WriteHeader(http.StatusContinue)
 	w.Header().Set("Content-Type", "application/json")
-	return headerSent{w}, control.Flush()
+	return call, call, call.FlushError()
 }
 
-// headerSent is a response whose status can no longer change.
-type headerSent struct{ http.ResponseWriter }
+// duplexCall is the response and the request body of a stream. It closes the connection afterwards if the response
+// begins before the body has ended: the call may then end during a read, and net/http would abort that read and
+// cancel all later requests of the connection.
+type duplexCall struct {
+	http.ResponseWriter
+	io.ReadCloser
+	bodyEnded  atomic.Bool
+	headerSent bool
+}
 
-func (headerSent) WriteHeader(int) {}
+func (c *duplexCall) Read(p []byte) (int, error) {
+	n, err := c.ReadCloser.Read(p)
+	if errors.Is(err, io.EOF) {
+		c.bodyEnded.Store(true)
+	}
+	return n, err
+}
 
-func (w headerSent) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (c *duplexCall) WriteHeader(status int) {
+	if c.headerSent {
+		return
+	}
+	c.headerSent = true
+	if !c.bodyEnded.Load() {
+		c.Header().Set("Connection", "close")
+	}
+	c.ResponseWriter.WriteHeader(status)
+}
+
+func (c *duplexCall) Write(p []byte) (int, error) {
+	c.WriteHeader(http.StatusOK)
+	return c.ResponseWriter.Write(p)
+}
+
+func (c *duplexCall) FlushError() error {
+	c.WriteHeader(http.StatusOK)
+	return http.NewResponseController(c.ResponseWriter).Flush()
+}
+
+func (c *duplexCall) Unwrap() http.ResponseWriter { return c.ResponseWriter }

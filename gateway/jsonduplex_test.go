@@ -16,12 +16,12 @@ import (
 
 // chunkedWatch is a watch over HTTP/1 whose request has no length.
 type chunkedWatch struct {
-	t        *testing.T
-	requests io.Writer
-	conn     *bufio.Reader
+	t             *testing.T
+	raw, requests io.Writer
+	conn          *bufio.Reader
 }
 
-func beginChunkedWatch(t *testing.T, addr, headers string) chunkedWatch {
+func dialWithDeadline(t *testing.T, addr string) net.Conn {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -31,11 +31,17 @@ func beginChunkedWatch(t *testing.T, addr, headers string) chunkedWatch {
 	if err := conn.SetDeadline(time.Now().Add(30 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	_, err = fmt.Fprintf(conn, "POST /v3/watch HTTP/1.1\r\nHost: %s\r\nTransfer-Encoding: chunked\r\n%s\r\n", addr, headers)
+	return conn
+}
+
+func beginChunkedWatch(t *testing.T, addr, headers string) chunkedWatch {
+	t.Helper()
+	conn := dialWithDeadline(t, addr)
+	_, err := fmt.Fprintf(conn, "POST /v3/watch HTTP/1.1\r\nHost: %s\r\nTransfer-Encoding: chunked\r\n%s\r\n", addr, headers)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return chunkedWatch{t, httputil.NewChunkedWriter(conn), bufio.NewReader(conn)}
+	return chunkedWatch{t, conn, httputil.NewChunkedWriter(conn), bufio.NewReader(conn)}
 }
 
 func (w chunkedWatch) send(text string) {
@@ -84,5 +90,34 @@ func TestRefusedChunkedStreamIsDrained(t *testing.T) {
 	line, err := w.response(http.StatusTooManyRequests).ReadString('\n')
 	if err != nil || !strings.Contains(line, "larger than max") {
 		t.Fatalf("got %q, %v; want the size limit's error", line, err)
+	}
+}
+
+func TestBrokenChunkEndsAWatch(t *testing.T) {
+	w := beginChunkedWatch(t, start(t, nil).addr, "")
+	w.send(`{"create_request": {"key": "aw=="}}`)
+	lines := w.response(http.StatusOK)
+	if _, err := io.WriteString(w.raw, "zz\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	rest, err := io.ReadAll(lines)
+	if err != nil || !strings.Contains(string(rest), "chunk length") {
+		t.Fatalf("got %q, %v; want the chunk's error", rest, err)
+	}
+}
+
+func TestJSONStreamKeepsItsConnectionOnlyAfterAWholeBody(t *testing.T) {
+	f := start(t, nil)
+	const body = `{"create_request": {"key": "aw=="}}`
+	for length, wantClose := range map[int]bool{len(body): false, len(body) + 1: true} {
+		conn := dialWithDeadline(t, f.addr)
+		_, err := fmt.Fprintf(conn, "POST /v3/watch HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\n%s", f.addr, length, body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if err != nil || resp.Close != wantClose {
+			t.Errorf("%d of %d bytes: got %v, %v; want Close to be %t", len(body), length, resp, err, wantClose)
+		}
 	}
 }

@@ -46,17 +46,17 @@ func (s *Server) boundJSON(routes *gw.ServeMux) http.Handler {
 		tr.written = make(chan struct{}, 1)
 		// boundedMarshaler limits each message of a request stream.
 		if r.URL.Path == "/v3/watch" || r.URL.Path == "/v3/lease/keepalive" {
-			var err error
-			w, err = duplex(w, r)
+			responses, requests, err := duplex(w, r)
 			if err != nil {
 				http.Error(w, err.Error(), http.StatusInternalServerError)
 				return
 			}
+			w = responses
 			ctx, cancel := context.WithCancelCause(r.Context())
 			defer cancel(nil)
-			defer drainRefused(ctx, w, r.Body)
+			defer drainRefused(ctx, w, requests)
 			r = r.WithContext(ctx)
-			r.Body = &jsonStream{ReadCloser: r.Body, s: s, traffic: tr, ctx: ctx, cancel: cancel, outlastsRequests: r.URL.Path == "/v3/watch"}
+			r.Body = &jsonStream{ReadCloser: requests, s: s, traffic: tr, ctx: ctx, cancel: cancel, outlastsRequests: r.URL.Path == "/v3/watch"}
 		} else {
 			body, err := s.readJSON(r, tr)
 			if err != nil {
@@ -178,7 +178,10 @@ func (j *jsonStream) endMessage(err error) {
 		<-j.traffic.json.Done()
 	case err != nil && j.outlastsRequests:
 		// The caller reads no more, but only a read notices that the client has left. That also ends the call.
-		_, _ = io.Copy(io.Discard, j.ReadCloser)
+		_, err = io.Copy(io.Discard, j.ReadCloser)
+		if err != nil { // after a broken chunk, no read would notice it
+			j.cancel(streamRefusal{status.Error(codes.InvalidArgument, err.Error())})
+		}
 	}
 }
 
