@@ -26,6 +26,7 @@ func pack(b []byte, head int) []byte {
 	if n := s2.MaxEncodedLen(len(body)); n > cap(*scratch) {
 		*scratch = make([]byte, n)
 	}
+	//lint:ignore SA1019 S2 is part of the format of log entries.
 	packed := s2.Encode((*scratch)[:cap(*scratch)], body)
 	if len(packed) > len(body)/8*7 {
 		return b

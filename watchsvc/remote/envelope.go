@@ -123,6 +123,7 @@ func compress(data []byte) []byte {
 	}
 	out := make([]byte, 1+s2.MaxEncodedLen(len(data)))
 	out[0] = compressedTag
+	//lint:ignore SA1019 Members of release 0.8 expect S2.
 	n := len(s2.Encode(out[1:], data)) // in place, since it has room
 	if n > len(data)/8*7 {
 		return data

@@ -37,6 +37,7 @@ func LoadKeys(recipients []string, identityFile string) (Keys, error) {
 	k.public = slices.Compact(k.public)
 	for _, text := range k.public {
 		// The text stays out of the error: it may be a private key.
+		//lint:ignore SA1019 Its successor refuses the X25519 keys of existing repositories.
 		parsed, err := age.ParseRecipients(strings.NewReader(text))
 		if err != nil || len(parsed) != 1 {
 			return Keys{}, errors.New(`a recipient is not a valid age public key, which starts with "age1"; give the key itself, not a file`)
@@ -92,6 +93,7 @@ func (k Keys) Recipients() []string { return slices.Clone(k.public) }
 
 // GenerateKey writes a new private key to an identity file, which must not exist, and returns the public key.
 func GenerateKey(file string) (recipient string, err error) {
+	//lint:ignore SA1019 age cannot encrypt to a post-quantum key together with a repository's X25519 keys.
 	id, err := age.GenerateX25519Identity()
 	if err != nil {
 		return "", err
