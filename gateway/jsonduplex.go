@@ -11,7 +11,7 @@ import (
 // duplex lets a JSON stream over HTTP/1 respond while its requests still arrive. Otherwise net/http waits for the end
 // of the body before the first response, or closes the body. The results replace w and the request's body.
 func duplex(w http.ResponseWriter, r *http.Request) (http.ResponseWriter, io.ReadCloser, error) {
-	if _, webSocket := w.(*messageWriter); webSocket || r.ProtoMajor != 1 {
+	if _, webSocket := w.(*messageWriter); webSocket || r.ProtoMajor != 1 || r.Method != http.MethodPost {
 		return w, r.Body, nil
 	}
 	call := &duplexCall{ResponseWriter: w, ReadCloser: r.Body}

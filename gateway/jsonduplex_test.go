@@ -121,3 +121,14 @@ func TestJSONStreamKeepsItsConnectionOnlyAfterAWholeBody(t *testing.T) {
 		}
 	}
 }
+
+// curl -T sends PUT unless it is told otherwise.
+func TestJSONStreamRefusesPutByStatus(t *testing.T) {
+	f := start(t, nil)
+	conn := dialWithDeadline(t, f.addr)
+	_, err := fmt.Fprintf(conn, "PUT /v3/watch HTTP/1.1\r\nHost: %s\r\nTransfer-Encoding: chunked\r\nExpect: 100-continue\r\n\r\n", f.addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	chunkedWatch{t: t, conn: bufio.NewReader(conn)}.response(http.StatusNotImplemented)
+}
