@@ -29,7 +29,7 @@ func (p *peer) connect(method string, attempt int) (*connection, error) {
 	c, release := &connection{}, func() {}
 	c.ctx, c.cancel = context.WithCancel(p.session())
 	if method != methodLink {
-		c.route = p.t.Route(p.id)
+		c.route, c.calls = p.t.Route(p.id), method == methodCalls
 		release = p.follow(&c.routedStream)
 	}
 	// A peer that accepts the connection and says nothing must not hold the loop.
@@ -62,7 +62,7 @@ func (p *peer) replace(c *connection, method string) *connection {
 		switch {
 		case err != nil:
 			p.t.log.Debug("failed to open another connection to a peer", zap.Stringer("store", p.id), zap.Error(err))
-		case c.ctx.Err() != nil || silent || p.better(c.route, next.route):
+		case c.ctx.Err() != nil || !p.receivesOn(&c.routedStream) && (silent || p.better(c.route, next.route)):
 			c.cancel()
 			return next
 		default:

@@ -3,6 +3,7 @@ package transport
 import (
 	"encoding/binary"
 	"sync/atomic"
+	"time"
 )
 
 // A path with a wrong MTU delivers small packets and loses large ones. Probes and pings would pass while every
@@ -33,6 +34,7 @@ func (c *paddingCauses) receive(padding []byte) {
 type padder struct {
 	peer              *peer
 	dialed, requested uint64 // the causes that it has acted on
+	last              time.Time
 }
 
 // take returns the padding that the next message needs, if any.
@@ -42,11 +44,16 @@ func (d *padder) take() (padding frame, due bool) {
 	if dialed == d.dialed && requested == d.requested || !d.peer.hasResponded() {
 		return frame{}, false
 	}
+	// On a narrow link, padding delays the probes, which causes more connections and more padding. The pause delays
+	// no finding, because a stuck connection lasts as long.
+	if time.Since(d.last) < d.peer.t.cfg.stuckTimeout() {
+		return frame{}, false
+	}
 	padding = frame{kindPadding, make([]byte, paddingBytes)}
 	if dialed != d.dialed {
 		padding.payload[0] = 1
 	}
-	d.dialed, d.requested = dialed, requested
+	d.dialed, d.requested, d.last = dialed, requested, time.Now()
 	return padding, true
 }
 

@@ -31,6 +31,9 @@ const (
 // is just being started, must not keep a peer away for much longer than others would miss it.
 func (c *Config) connectTimeout() time.Duration { return max(2*time.Second, 2*c.DownAfter) }
 
+// stuckTimeout is how long the kernel keeps a connection whose data is not acknowledged.
+func (c *Config) stuckTimeout() time.Duration { return c.connectTimeout() + c.DownAfter }
+
 // silentStreamMax ends a stream of frames that is silent although the peer is alive. Its pings wait behind
 // data, which takes long on a narrow link. With the pause between the pings of a steady link, it makes a minute.
 const silentStreamMax = 55 * time.Second
@@ -56,6 +59,9 @@ type peer struct {
 	diskFull  atomic.Bool // according to its last probe
 	path      path
 	claim     peerClaim
+	arrival   arrival
+	// sequence is that of the newest stream of requests, or nil.
+	sequence atomic.Pointer[sequence]
 
 	ctx    context.Context // ends when the peer is removed or the transport closes
 	remove context.CancelFunc
@@ -102,20 +108,24 @@ func newPeer(t *Transport, id raftid.StoreID) *peer {
 	return p
 }
 
-func (c *Config) dial(a address, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
-	creds := insecure.NewCredentials()
-	if a.secure && c.Credentials != nil {
-		creds = c.Credentials
-	} else if a.secure {
-		creds = credentials.NewTLS(c.TLS)
+func (c *Config) credentialsFor(a address) credentials.TransportCredentials {
+	switch {
+	case !a.secure:
+		return insecure.NewCredentials()
+	case c.Credentials != nil:
+		return c.Credentials
 	}
+	return credentials.NewTLS(c.TLS)
+}
+
+func (c *Config) dial(a address, creds credentials.TransportCredentials, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
 	opts := []grpc.DialOption{
 		grpc.WithTransportCredentials(creds),
 		grpc.WithDisableRetry(), // it would keep a copy of what is sent
 		grpc.WithNoProxy(),
 		// For its side effect: gRPC sets TCP_USER_TIMEOUT to Timeout, so the kernel closes a connection whose data is
 		// not acknowledged. Unlike a ping, that tells a dead connection from a narrow one.
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: time.Hour, Timeout: c.connectTimeout() + c.DownAfter}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: time.Hour, Timeout: c.stuckTimeout()}),
 		grpc.WithInitialWindowSize(streamWindowBytes), grpc.WithInitialConnWindowSize(connWindowBytes),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: c.BackoffMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: c.BackoffMax},
@@ -130,10 +140,18 @@ func (c *Config) dial(a address, extra ...grpc.DialOption) (*grpc.ClientConn, er
 	return grpc.NewClient(a.target, append(opts, extra...)...)
 }
 
-func (p *peer) dial(r route.Route, attempt int) (*grpc.ClientConn, address, error) {
+func (p *peer) credentialsFor(a address, method string) credentials.TransportCredentials {
+	creds := p.t.cfg.credentialsFor(a)
+	if method == methodCalls {
+		return countingCredentials{creds, &p.arrival.bytes}
+	}
+	return creds
+}
+
+func (p *peer) dial(method string, r route.Route, attempt int) (*grpc.ClientConn, address, error) {
 	if r != route.Direct {
 		a := address{target: "passthrough:///tunnel"}
-		conn, err := p.t.cfg.dial(a, grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.dialTunnel(ctx, r) }))
+		conn, err := p.t.cfg.dial(a, p.credentialsFor(a, method), grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.dialTunnel(ctx, r) }))
 		return conn, a, err
 	}
 	addrs := *p.addrs.Load()
@@ -141,7 +159,7 @@ func (p *peer) dial(r route.Route, attempt int) (*grpc.ClientConn, address, erro
 		return nil, address{}, errors.New("transport: the peer has no usable URL")
 	}
 	a := addrs[attempt%len(addrs)]
-	conn, err := p.t.cfg.dial(a)
+	conn, err := p.t.cfg.dial(a, p.credentialsFor(a, method))
 	return conn, a, err
 }
 
@@ -161,7 +179,7 @@ func (p *peer) open(ctx context.Context, method string, r route.Route, attempt i
 		p.t.cfg.Metrics.Dialed(streamOfMethod[method])
 	}
 	p.padding.dialed.Add(1)
-	conn, addr, err := p.dial(r, attempt)
+	conn, addr, err := p.dial(method, r, attempt)
 	if err != nil {
 		return nil, nil, err
 	}

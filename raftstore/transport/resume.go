@@ -154,6 +154,14 @@ func (a *attachment) nextMessage(take func() mem.Buffer) (_ mem.BufferSlice, mor
 	return mem.BufferSlice{count, a.unacked[i]}, more, nil
 }
 
+// acknowledgeNow sends a message even if there is nothing else to say.
+func (q *sequence) acknowledgeNow() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.owed.messages = ackMessages
+	signal(q.some)
+}
+
 func (q *sequence) owesAckLocked() bool {
 	return q.owed.bytes >= ackBytes || q.owed.messages >= ackMessages
 }

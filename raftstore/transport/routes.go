@@ -160,6 +160,8 @@ type routedStream struct {
 	// A snapshot cannot resume, so it leaves its route only after that has failed for DownAfter.
 	snapshot bool
 	failed   int // consecutive looks
+	// calls is set for a stream of requests, which stays where it is while a reply arrives.
+	calls bool
 }
 
 // renew dials a successor for an open stream that has fallen silent. The stream ends only once that has passed the
@@ -187,6 +189,11 @@ func (p *peer) better(from, to route.Route) bool {
 	return to != from && p.t.routes.works(p.id, to) && (to == route.Direct || !p.t.routes.works(p.id, from))
 }
 
+// receivesOn reports whether a reply is arriving on an open stream. A successor would have to start it again.
+func (p *peer) receivesOn(s *routedStream) bool {
+	return s.calls && s.move != nil && p.arrival.active()
+}
+
 // reroute moves the streams to the current route, and reports whether that is a working detour.
 func (p *peer) reroute() (detour bool) {
 	current := p.t.Route(p.id)
@@ -204,7 +211,7 @@ func (p *peer) reroute() (detour bool) {
 			s.failed = 0
 		}
 		switch {
-		case !p.better(s.route, current):
+		case !p.better(s.route, current), p.receivesOn(s):
 		case s.route == route.Direct && s.failed <= patience:
 		case s.move != nil:
 			signal(s.move)
@@ -221,7 +228,7 @@ func (p *peer) reopenStreams() {
 	p.routed.mu.Lock()
 	defer p.routed.mu.Unlock()
 	for s := range p.routed.streams {
-		if s.move != nil { // one that is still opening may be a successor, and has its own time limit
+		if s.move != nil && !p.receivesOn(s) { // one that is still opening may be a successor, and has its own time limit
 			s.renew()
 		}
 	}

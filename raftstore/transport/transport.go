@@ -386,6 +386,7 @@ func (t *Transport) watch() {
 		}
 		t.routes.tick(time.Since(due) > t.delayMax)
 		for _, p := range *t.peers.Load() {
+			p.lookAtArrival()
 			// After a partition, a new connection works sooner than TCP's next retransmission.
 			p.links.renewIfSilent(2*t.looksMax + t.routes.patience(p.id))
 			if t.routes.late(p.id) {

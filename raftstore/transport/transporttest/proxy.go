@@ -3,8 +3,10 @@ package transporttest
 
 import (
 	"net"
+	"slices"
 	"sync"
 	"testing"
+	"time"
 )
 
 // Proxy stands before a store's listener. While it is blocked, connections to the store stand and lose
@@ -26,6 +28,7 @@ type Proxy struct {
 	refusing bool
 	refused  int
 	bytesMax int // of one read, unless zero
+	rate     int // of each connection's responses in bytes per second, unless zero
 
 	forgotten map[net.Conn]bool
 }
@@ -131,6 +134,13 @@ func (p *Proxy) StallAbove(bytes int) {
 	p.bytesMax = bytes
 }
 
+// Narrow limits the bytes per second that the store sends on each connection.
+func (p *Proxy) Narrow(rate int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.rate = rate
+}
+
 // Hold delays all traffic until release is called. Nothing is lost.
 func (p *Proxy) Hold() (release func()) {
 	p.held.Lock()
@@ -179,13 +189,35 @@ func (p *Proxy) copy(dst, src net.Conn, responses bool) {
 		p.mu.Lock()
 		stalled = stalled || p.bytesMax > 0 && n > p.bytesMax
 		blocked := stalled || p.blocked || p.mute && responses || p.forgotten[src]
+		rate := 0
+		if responses {
+			rate = p.rate
+		}
 		p.mu.Unlock()
 		p.held.RUnlock()
 		if blocked {
 			continue
 		}
-		if _, err := dst.Write(b[:n]); err != nil {
+		err = writeAt(rate, dst, b[:n])
+		if err != nil {
 			return
 		}
 	}
+}
+
+// writeAt writes at a rate in bytes per second, or at once if that is zero.
+func writeAt(rate int, dst net.Conn, b []byte) error {
+	if rate == 0 {
+		_, err := dst.Write(b)
+		return err
+	}
+	const packetBytes = 1400
+	for packet := range slices.Chunk(b, packetBytes) {
+		time.Sleep(time.Duration(len(packet)) * time.Second / time.Duration(rate))
+		_, err := dst.Write(packet)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
