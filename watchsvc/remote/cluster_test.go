@@ -67,6 +67,8 @@ type store struct {
 	hubWaits  bool // for a deadline
 	down      bool // according to the failure detector
 	silent    bool // drops polls
+	// eventTime is how long a response with events takes on its link, which carries one at a time until busyUntil.
+	eventTime, busyUntil time.Duration
 }
 
 type fakeReplica struct{ regionpb.Position }
@@ -105,6 +107,8 @@ func (c *cluster) Now() time.Duration           { return c.now }
 func (s *store) Regions() []pdpb.Descriptor     { return s.log[s.directory].regions }
 func (s *store) RegionsVersion() uint64         { return uint64(s.directory) }
 
+func (c *cluster) Receiving(id raftid.StoreID) bool { return c.now < c.stores[id-1].busyUntil }
+
 func (c *cluster) Sleep(_ context.Context, d time.Duration) error {
 	c.now += d
 	c.onSleep()
@@ -124,11 +128,24 @@ func (c *cluster) send(to raftid.StoreID, payload []byte, done func([]byte, erro
 		c.packets = append(c.packets, func() {
 			s.service.Server.ServePoll(ctx, payload, func(b []byte, err error) {
 				c.polled.bytes += len(b)
-				c.packets = append(c.packets, func() { done(b, err) })
+				if s.eventTime > 0 && hasEvents(b, payload) {
+					s.busyUntil = max(s.busyUntil, c.now) + s.eventTime
+				}
+				c.deliverAt(s.busyUntil, func() { done(b, err) })
 			})
 		})
 	}
 	return cancel
+}
+
+func (c *cluster) deliverAt(due time.Duration, deliver func()) {
+	c.packets = append(c.packets, func() {
+		if c.now < due {
+			c.deliverAt(due, deliver)
+			return
+		}
+		deliver()
+	})
 }
 
 // run lets time pass. A service gets only the steps that it asks for.
@@ -368,4 +385,14 @@ func (s *Service) sourceOf(key []byte) raftid.StoreID {
 		return s.cfg.Self
 	}
 	return g.upstream.store
+}
+
+// hasEvents reports whether the response to a poll has any. It knows only plain responses.
+func hasEvents(response, poll []byte) bool {
+	q, _, err := decodePoll(poll, &filterCache{})
+	if err != nil {
+		return false
+	}
+	updates, err := decodeUpdates(response, q.regions)
+	return err == nil && slices.ContainsFunc(updates, func(u update) bool { return len(u.events) > 0 })
 }

@@ -95,7 +95,7 @@ func isRevoked(f *watchsvc.Filter) bool { return f != nil && f.Revoked() }
 func (s *Service) startPoll(sub *subscription, current mvcc.Revision, eager bool, now time.Duration, send Send) {
 	p := newPoll(s, sub, current)
 	p.chooseMode(sub, eager)
-	p.slack = s.timeouts.of(sub.store, pollSlack)
+	p.slack = s.timeouts.ofCall(sub.store, pollSlack)
 	p.deadline = now + p.request.wait + p.slack
 	sub.inflight, sub.replaced = p, false
 	p.send(s, sub.store, now, send)

@@ -56,6 +56,8 @@ type Order interface {
 // Network reaches other stores.
 type Network interface {
 	Alive(store raftid.StoreID) bool
+	// Receiving reports whether a large response of a store is arriving slowly.
+	Receiving(store raftid.StoreID) bool
 	// Call sends a request with a method number from package rpcid and waits for the response,
 	// for no longer than timeout.
 	Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error)
@@ -152,7 +154,8 @@ func New(cfg Config) *Service {
 	if cfg.FilterEvents <= 0 {
 		cfg.FilterEvents = 32
 	}
-	s := &Service{cfg: cfg, timeouts: newTimeouts(cfg.ElectionTimeout), wake: make(chan struct{}, 1), replicas: map[pdpb.RegionID]*replica{}}
+	s := &Service{cfg: cfg, wake: make(chan struct{}, 1), replicas: map[pdpb.RegionID]*replica{}}
+	s.timeouts = newTimeouts(&s.cfg)
 	s.History = &History{cfg: &s.cfg, table: s, timeouts: s.timeouts, previous: &s.previous}
 	s.Server = &Server{cfg: &s.cfg, table: s, previous: &s.previous, offload: func(work func()) { work() }}
 	return s

@@ -8,21 +8,30 @@ import (
 	"braid/raftstore/raftid"
 )
 
-// stretchMax bounds how often a store's timeouts double.
-const stretchMax = 3
+const (
+	// stretchMax bounds how often a store's timeouts double.
+	stretchMax = 3
+	// narrowTimeout is enough for a page on a link of 20 KiB/s.
+	narrowTimeout = time.Minute
+)
 
-// timeouts adapts the waits for each store. A full page may need longer than the usual timeout on a narrow
-// link, and would otherwise never arrive.
+// timeouts adapts the waits for each store, which may be far away or overloaded.
+//
+// A response that was abandoned still fills its link. If this store's own links are narrow, trying one source after
+// another would fill them all, and no page would ever arrive. So once a response has been late while it was arriving,
+// all calls get narrowTimeout, until no response has arrived slowly for as long.
 type timeouts struct {
+	cfg   *Config
 	scale float64 // from Config.ElectionTimeout; at least 1
 
-	mu      sync.Mutex
-	stretch map[raftid.StoreID]int
-	silent  map[raftid.StoreID]bool // the last read timed out
+	mu          sync.Mutex
+	stretch     map[raftid.StoreID]int
+	silent      map[raftid.StoreID]bool // the last read timed out
+	narrowUntil time.Duration
 }
 
-func newTimeouts(election time.Duration) *timeouts {
-	return &timeouts{scale: max(1, election.Seconds()), stretch: map[raftid.StoreID]int{}, silent: map[raftid.StoreID]bool{}}
+func newTimeouts(cfg *Config) *timeouts {
+	return &timeouts{cfg: cfg, scale: max(1, cfg.ElectionTimeout.Seconds()), stretch: map[raftid.StoreID]int{}, silent: map[raftid.StoreID]bool{}}
 }
 
 // scaled adjusts a duration that suits the default election timeout.
@@ -35,10 +44,25 @@ func (t *timeouts) of(store raftid.StoreID, usual time.Duration) time.Duration {
 	return t.scaled(usual) << t.stretch[store]
 }
 
+// ofCall returns the timeout for a call to a store.
+func (t *timeouts) ofCall(store raftid.StoreID, usual time.Duration) time.Duration {
+	timeout := t.of(store, usual)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.cfg.Clock.Now() < t.narrowUntil {
+		return max(timeout, narrowTimeout)
+	}
+	return timeout
+}
+
 // observe doubles a store's timeouts after one has expired, and halves them when half would have sufficed.
 func (t *timeouts) observe(store raftid.StoreID, took, timeout time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	now := t.cfg.Clock.Now()
+	if (took >= timeout || now < t.narrowUntil) && t.cfg.Network.Receiving(store) {
+		t.narrowUntil = now + narrowTimeout
+	}
 	switch n := t.stretch[store]; {
 	case took >= timeout:
 		t.stretch[store] = min(n+1, stretchMax)
@@ -64,7 +88,7 @@ func (t *timeouts) setSilent(store raftid.StoreID, silent bool) {
 
 // callStore calls a store for a page of history or previous values.
 func (h *History) callStore(ctx context.Context, store raftid.StoreID, method uint8, request []byte) ([]byte, error) {
-	began, timeout := h.cfg.Clock.Now(), h.timeouts.of(store, readTimeout)
+	began, timeout := h.cfg.Clock.Now(), h.timeouts.ofCall(store, readTimeout)
 	data, err := h.cfg.Network.Call(ctx, store, method, request, timeout)
 	if ctx.Err() == nil { // a canceled call says nothing about the store
 		took := h.cfg.Clock.Now() - began

@@ -99,6 +99,9 @@ func (e watchEnv) directory() *order.Directory {
 // Alive is always true without a failure detector; timeouts must then find the dead stores.
 func (e watchEnv) Alive(id raftid.StoreID) bool { return !e.s.w.aim.control || e.s.alive(id) }
 
+// Receiving is always false, because a simulated message arrives at once.
+func (watchEnv) Receiving(raftid.StoreID) bool { return false }
+
 // poll implements remote.Send over the lossy network.
 func (e watchEnv) poll(to raftid.StoreID, payload []byte, done func([]byte, error)) func() {
 	at := e.s.w.store(to)

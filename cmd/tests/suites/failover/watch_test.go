@@ -17,11 +17,19 @@ import (
 
 // A member without a replica reaches the region, but its polls for events take longer than their timeout.
 func TestSlowWatchSourceIsNoLossOfLeader(t *testing.T) {
+	t.Run("the host's congestion control", func(t *testing.T) { watchOverNarrowLinks(t, newMesh(t, watchMembers)) })
+	t.Run("Reno", func(t *testing.T) {
+		mesh := newMesh(t, watchMembers)
+		tc.Must(t, mesh.UseReno())
+		watchOverNarrowLinks(t, mesh)
+	})
+}
+
+const watchMembers = 4
+
+func watchOverNarrowLinks(t *testing.T, mesh *netns.Mesh) {
 	// The events need half a minute on one link. A watch ends after three seconds without a leader.
-	const members, events, bytesPerSecond, slowFor = 4, 8, 64 << 10, 12 * time.Second
-	mesh := newMesh(t, members)
-	// With BBR, the member sometimes does lose PD's leader on the narrowed links, and its watch must then end.
-	tc.Must(t, mesh.UseReno())
+	const members, events, bytesPerSecond = watchMembers, 8, 64 << 10
 	c := newCluster(t, 1, "--region-replicas=3")
 	c.AddFounders(members - len(c.Nodes))
 	c.place(mesh)
@@ -41,7 +49,6 @@ func TestSlowWatchSourceIsNoLossOfLeader(t *testing.T) {
 	for from := range members {
 		mesh.Set(from, remote, netns.Link{BytesPerSecond: bytesPerSecond})
 	}
-	defer time.AfterFunc(slowFor, mesh.Heal).Stop()
 	began := time.Now()
 	c.fill(writer, 0, events*valueBytes)
 	for received := 0; received < events; {
