@@ -73,7 +73,7 @@ func Parse(args, environ []string) (*Parsed, error) {
 	c := &Config{}
 	if file != "" {
 		p.File = file
-		err = p.readFile(c, file)
+		err = cmp.Or(p.readFile(c, file), refuseIgnoredJoin(c, file, given))
 	} else {
 		err = cmp.Or(p.readFlags(c, given, line.order, env), p.refuseConfig(given))
 	}
@@ -109,6 +109,14 @@ func (p *Parsed) refuseConfig(flags map[string]string) error {
 		return fmt.Errorf("ETCD_CONFIG=%s would be ignored; did you mean ETCD_CONFIG_FILE? Otherwise unset it, or give --data-dir", v)
 	}
 	return nil
+}
+
+// refuseIgnoredJoin keeps a node that was meant to join from founding an empty cluster.
+func refuseIgnoredJoin(c *Config, file string, flags map[string]string) error {
+	if flags["join"] == "" || c.Join.Enabled() {
+		return nil
+	}
+	return &UsageError{fmt.Sprintf("--join would be ignored, like all flags beside a configuration file; put join and its credentials in %s", file)}
 }
 
 // IsNodeCommandLine reports whether args are well-formed flags of a node. It reads no file.
