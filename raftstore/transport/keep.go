@@ -165,6 +165,14 @@ func (c *connection) outlasts(t time.Time) bool {
 	}
 }
 
+// urls returns the peer's usable URLs. gRPC's errors have no scheme, which is a common thing to get wrong.
+func (p *peer) urls() (urls []string) {
+	for _, a := range *p.addrs.Load() {
+		urls = append(urls, a.url)
+	}
+	return urls
+}
+
 func (p *peer) logRoute(r route.Route) {
 	if r == route.Direct {
 		p.t.log.Info("direct connection to a peer restored", zap.Stringer("store", p.id))
@@ -210,9 +218,9 @@ func (p *peer) say(method, said string, err error, isNew bool) string {
 	case errors.Is(err, ErrWrongPeer):
 		p.t.log.Error("peer URL leads to another node; retrying until DNS or the URL is corrected", zap.Stringer("store", p.id), zap.Error(err))
 	case expected:
-		p.t.log.Info("waiting for a peer", zap.Stringer("store", p.id), zap.Error(err))
+		p.t.log.Info("waiting for a peer", zap.Stringer("store", p.id), zap.Strings("urls", p.urls()), zap.Error(err))
 	default:
-		p.t.log.Warn("peer is unreachable", zap.Stringer("store", p.id), zap.Error(err))
+		p.t.log.Warn("peer is unreachable", zap.Stringer("store", p.id), zap.Strings("urls", p.urls()), zap.Error(err))
 	}
 	return what
 }

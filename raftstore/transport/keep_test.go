@@ -1,7 +1,9 @@
 package transport
 
 import (
+	"fmt"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,6 +53,9 @@ func TestNewPeerIsNoCauseForAWarning(t *testing.T) {
 
 	_, logs, startSecond = begin(100 * time.Millisecond)
 	await(logs, unreachable)
+	if urls := fmt.Sprint(logs.FilterMessage(unreachable).All()[0].ContextMap()["urls"]); !strings.Contains(urls, "http://127.0.0.1:") {
+		t.Errorf("the warning names the URLs %s", urls)
+	}
 	startSecond()
 	await(logs, detour)
 }
