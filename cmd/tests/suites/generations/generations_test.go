@@ -9,7 +9,7 @@ var all = flag.Bool("all", false, "run the whole table")
 
 // What nodes say, with the advice that must follow.
 const (
-	superseded    = `superseded by an offline recovery.*aside and keep it.*member add.*a mistake.*move their directories aside.*replace`
+	superseded    = `superseded by an offline recovery.*aside and keep it.*--join.*member add.*a mistake.*move their directories aside.*replace`
 	emptyBeside   = `refusing to serve an empty cluster: move this data directory aside.*restore the same backup.*keep that node's data directory`
 	notRestored   = `was not restored, and this member was: keep every data directory`
 	outvoted      = `2 of 3 members refuse this node.*keep every data directory`

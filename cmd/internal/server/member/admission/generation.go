@@ -17,7 +17,7 @@ const GenerationAdvice = `keep every data directory, because each may hold the o
 	`and move their directories aside; then restore them from the same backup with the same flags as the rest, or add them with "etcdctl member add"`
 
 // addAdvice is JoinAdvice for a node whose directory has been moved aside.
-const addAdvice = `run "etcdctl member add" and start with --initial-cluster-state=existing`
+const addAdvice = `add this node again, with --join or with "etcdctl member add"`
 
 // Generation names one history of a cluster.
 func Generation(cluster uint64, terms string) string {
