@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc/credentials"
 
@@ -22,16 +23,18 @@ const (
 	stallDownAfters = 3
 )
 
-// arrival follows the unfinished message on the connections for calls to one peer.
+// arrival follows the unfinished message on one connection for calls.
 type arrival struct {
-	bytes atomic.Uint64 // since the last whole message
+	bytes atomic.Uint64 // since the last message of replies
 	seen  atomic.Uint64 // bytes at the last look, or zero if a message has ended since
+	grown atomic.Bool   // the unfinished message has grown between two looks
 	looks atomic.Int64  // for which the last growth still counts
 }
 
 func (a *arrival) finished() {
 	a.bytes.Store(0)
 	a.seen.Store(0)
+	a.grown.Store(false)
 }
 
 // look reports whether a message that had begun at the last look has grown. Once that message has ended, the growth
@@ -39,34 +42,69 @@ func (a *arrival) finished() {
 func (a *arrival) look(downAfter int64) (grown bool) {
 	bytes := a.bytes.Load()
 	seen := a.seen.Swap(bytes)
-	begun := seen >= growthBytesMin
-	grown = begun && bytes >= seen+growthBytesMin
+	grown = seen >= growthBytesMin && bytes >= seen+growthBytesMin
 	left := max(a.looks.Load()-1, 0)
 	switch {
 	case grown:
+		a.grown.Store(true)
 		left = stallDownAfters * downAfter
-	case !begun:
+	case !a.grown.Load():
 		left = min(left, downAfter)
 	}
 	a.looks.Store(left)
 	return grown
 }
 
-func (a *arrival) active() bool { return a.looks.Load() > 0 }
+func (a *arrival) recent() bool { return a.looks.Load() > 0 }
+
+// underWay reports whether a successor of the connection would have to start a slow message again.
+func (a *arrival) underWay() bool { return a != nil && a.grown.Load() && a.recent() }
+
+// replyStream is the stream on which a peer's replies arrive at present.
+type replyStream struct {
+	arrival  *arrival
+	sequence *sequence
+}
 
 // lookAtArrival is called at each look of watch.
 func (p *peer) lookAtArrival() {
-	grown := p.arrival.look(int64(p.t.looksMax))
-	// The peer's gRPC server closes a connection on which it reads nothing, because its ping waits behind the reply.
-	if seq := p.sequence.Load(); grown && seq != nil {
-		seq.acknowledgeNow()
+	s := p.replies.Load()
+	if s == nil {
+		return
+	}
+	grown := s.arrival.look(int64(p.t.looksMax))
+	if grown {
+		// The peer's gRPC server closes a connection on which it reads nothing, because its ping waits behind the reply.
+		s.sequence.acknowledgeNow()
 	}
 }
 
 // Receiving reports whether a large reply of a store is arriving slowly, or has just done so.
 func (t *Transport) Receiving(from raftid.StoreID) bool {
 	p := t.peer(from)
-	return p != nil && p.arrival.active()
+	if p == nil {
+		return false
+	}
+	s := p.replies.Load()
+	return s != nil && s.arrival.recent()
+}
+
+// CallWithin is Call with a timeout, which is prolonged by up to grace for as long as Receiving holds.
+func (t *Transport) CallWithin(ctx context.Context, timeout, grace time.Duration, to raftid.StoreID, method Method, payload []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout+grace)
+	defer cancel()
+	expired := make(chan struct{})
+	timer := time.AfterFunc(timeout, func() {
+		defer close(expired)
+		for ctx.Err() == nil && t.Receiving(to) {
+			select {
+			case <-ctx.Done():
+			case <-time.After(t.cfg.PingInterval):
+			}
+		}
+	})
+	defer timer.Stop()
+	return t.CallUntil(ctx, expired, to, method, payload)
 }
 
 // countingCredentials count what a connection reads. A dialer cannot do that, because gRPC sets its TCP options only

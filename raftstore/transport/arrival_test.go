@@ -2,15 +2,12 @@ package transport
 
 import (
 	"context"
-	"net"
+	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/keepalive"
 
 	"braid/raftstore/raftid"
 	"braid/raftstore/route"
@@ -19,70 +16,91 @@ import (
 
 func TestArrival(t *testing.T) {
 	// Each letter is a look, and says what came before it: a packet, a whole message, a message and the start of the
-	// next, a ping of gRPC, or nothing. DownAfter is two looks.
-	for name, c := range map[string]struct{ before, active string }{
-		"slow message":       {"pppm..", ".aaaa."},
-		"message stalls":     {"pp.......", ".aaaaaa.."},
-		"next one is slow":   {"ppnpp", ".aaaa"},
+	// next, a ping of gRPC, or nothing. The arrival is then under way, only recent, or neither. DownAfter is two looks.
+	for name, c := range map[string]struct{ before, want string }{
+		"slow message":       {"pppm..", ".uurr."},
+		"message stalls":     {"pp.......", ".uuuuuu.."},
+		"next one is slow":   {"ppnpp", ".uruu"},
 		"fast messages":      {"nnnnm", "....."},
 		"cut in the middle":  {"p....", "....."},
 		"idle for very long": {strings.Repeat("g", 200), strings.Repeat(".", 200)},
 	} {
 		var a arrival
-		var got strings.Builder
+		got := ""
 		for _, event := range c.before {
 			if event == 'm' || event == 'n' {
 				a.finished()
 			}
 			a.bytes.Add(map[rune]uint64{'p': 1448, 'n': 1448, 'g': 17}[event])
 			a.look(2)
-			got.WriteByte(map[bool]byte{false: '.', true: 'a'}[a.active()])
+			switch {
+			case a.underWay():
+				got += "u"
+			case a.recent():
+				got += "r"
+			default:
+				got += "."
+			}
 		}
-		if got.String() != c.active {
-			t.Errorf("%s: active at %s, want %s", name, &got, c.active)
+		if got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 	}
 }
 
-// The reply takes longer than the server waits for the response to a ping.
-func TestSlowReplyArrives(t *testing.T) {
-	const rate, replyBytes = 64 << 10, 256 << 10
-	listen := func() net.Listener {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
+func TestSlowReply(t *testing.T) {
+	const rate, replyBytes, ignored = 64 << 10, 256 << 10, Method(41)
+	var way *transporttest.Proxy
+	var requests atomic.Int64
+	nodes := cluster(t, 2, func(i int, c *Config) {
+		if i > 0 {
+			c.Peers = map[raftid.StoreID][]string{1: {"http://127.0.0.1:1"}} // so that there is no other route
+			return
 		}
-		return l
-	}
-	l1, l2 := listen(), listen()
-	way := transporttest.NewProxy(t, l2.Addr().String())
-	way.Narrow(rate)
-	peers := map[raftid.StoreID][]string{1: {"http://" + l1.Addr().String()}, 2: {"http://" + way.Addr()}}
-	cfg := Config{Self: 1, Peers: peers, PingInterval: 250 * time.Millisecond, DownAfter: 5 * time.Second}
-	caller := start(t, cfg, l1, func(*Transport) {})
-	cfg.Self = 2
-	start(t, cfg, l2, func(tr *Transport) { echoCalls(1, tr) }, grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Second, Timeout: time.Second}))
+		way = transporttest.NewProxy(t, strings.TrimPrefix(c.Peers[2][0], "http://"))
+		c.Peers = map[raftid.StoreID][]string{2: {"http://" + way.Addr()}}
+		c.Metrics.Message = func(traffic Traffic) {
+			if traffic == TrafficRequest {
+				requests.Add(1)
+			}
+		}
+	}, func(i int, tr *Transport) {
+		echoCalls(i, tr)
+		tr.HandleCall(ignored, func(context.Context, raftid.StoreID, []byte, func([]byte, error)) {})
+	})
+	caller := nodes[0]
 	eventually(t, "a small reply", func() bool {
 		_, err := caller.Call(t.Context(), 2, 40, nil)
 		return err == nil
 	})
-	if caller.Receiving(2) {
-		t.Error("a small reply counts as a slow one")
+	_, err := caller.CallWithin(t.Context(), time.Millisecond, time.Hour, 2, ignored, nil)
+	if !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("a call without a reply: %v", err)
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	var ended atomic.Bool
-	var reply []byte
-	var err error
+	way.Narrow(rate)
+	large := make(chan error, 1)
 	go func() {
-		reply, err = caller.Call(ctx, 2, 40, make([]byte, replyBytes))
-		ended.Store(true)
+		_, err := caller.Call(t.Context(), 2, 40, make([]byte, replyBytes))
+		large <- err
 	}()
 	eventually(t, "the start of the reply", func() bool { return caller.Receiving(2) })
-	eventually(t, "its end", ended.Load)
-	if err != nil || len(reply) != replyBytes {
-		t.Fatalf("a reply of %d bytes: %v", len(reply), err)
+	sent, replies := requests.Load(), caller.peer(2).replies.Load()
+	eventually(t, "acknowledgements during the reply", func() bool { return requests.Load() > sent+1 })
+	caller.peer(2).reopenStreams()
+	_, err = caller.CallWithin(t.Context(), time.Millisecond, 0, 2, ignored, nil)
+	if !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("a call without grace: %v", err)
+	}
+	_, err = caller.CallWithin(t.Context(), time.Millisecond, time.Minute, 2, 40, nil)
+	if err != nil {
+		t.Errorf("a call behind the reply: %v", err)
+	}
+	if err := <-large; err != nil {
+		t.Fatal(err)
+	}
+	if caller.peer(2).replies.Load() != replies {
+		t.Error("the stream was replaced during the reply")
 	}
 }
 
@@ -102,21 +120,25 @@ func TestCallsStayWhileAReplyArrives(t *testing.T) {
 		"better route": func(p *peer) { p.reroute() },
 		"silent pings": (*peer).reopenStreams,
 	} {
-		for _, arriving := range []bool{false, true} {
+		for _, ended := range []bool{false, true} {
 			p := unstartedPeer(t)
 			for range route.SuspectTicks {
 				p.t.routes.probed(3, route.Outgoing, nil)
 				p.t.routes.tick(false)
 			}
-			if arriving {
-				p.arrival.looks.Store(1)
+			frames, calls := &routedStream{move: make(chan struct{}, 1)}, &routedStream{move: make(chan struct{}, 1), arrival: &arrival{}}
+			for range 2 {
+				calls.arrival.bytes.Add(growthBytesMin)
+				calls.arrival.look(2)
 			}
-			frames, calls := &routedStream{move: make(chan struct{}, 1)}, &routedStream{move: make(chan struct{}, 1), calls: true}
+			if ended {
+				calls.arrival.finished()
+			}
 			defer p.follow(frames)()
 			defer p.follow(calls)()
 			disturb(p)
-			if framesMove, callsMove := len(frames.move) > 0, len(calls.move) > 0; !framesMove || callsMove == arriving {
-				t.Errorf("%s, a reply arrives: %v; frames move: %v, calls move: %v", name, arriving, framesMove, callsMove)
+			if framesMove, callsMove := len(frames.move) > 0, len(calls.move) > 0; !framesMove || callsMove != ended {
+				t.Errorf("%s, the reply has ended: %v; frames move: %v, calls move: %v", name, ended, framesMove, callsMove)
 			}
 		}
 	}

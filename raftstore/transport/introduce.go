@@ -64,7 +64,7 @@ func Introduce(ctx context.Context, cfg Config, url string, request []byte) ([]b
 		return nil, fmt.Errorf("transport: peer URL %q: %w", url, err)
 	}
 	cfg.BackoffMin, cfg.BackoffMax = cfg.connectTimeout(), cfg.connectTimeout()
-	conn, err := cfg.dial(a, cfg.credentialsFor(a))
+	conn, err := cfg.dial(a, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ func TestGatekeeperKnowsTunnels(t *testing.T) {
 	eventually(t, "a connection from the relay", connected(nodes[2], nodes[1]))
 	eventually(t, "a link from the peer", func() bool { return nodes[0].routes.works(2, route.Route{Reverse: true}) })
 	for r, want := range map[route.Route]string{route.Direct: "true", {Reverse: true}: "false", {Via: 3}: "false"} {
-		conn, _, err := nodes[0].peer(2).dial(methodIntroduce, r, 0)
+		conn, _, err := nodes[0].peer(2).dial(r, 0, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -28,13 +28,16 @@ type connection struct {
 func (p *peer) connect(method string, attempt int) (*connection, error) {
 	c, release := &connection{}, func() {}
 	c.ctx, c.cancel = context.WithCancel(p.session())
+	if method == methodCalls {
+		c.arrival = &arrival{}
+	}
 	if method != methodLink {
-		c.route, c.calls = p.t.Route(p.id), method == methodCalls
+		c.route = p.t.Route(p.id)
 		release = p.follow(&c.routedStream)
 	}
 	// A peer that accepts the connection and says nothing must not hold the loop.
 	patience := time.AfterFunc(p.t.cfg.connectTimeout()+5*p.t.cfg.DownAfter, c.cancel)
-	s, free, err := p.open(c.ctx, method, c.route, attempt)
+	s, free, err := p.open(c.ctx, method, c.route, attempt, c.arrival)
 	patience.Stop()
 	if err != nil {
 		c.cancel()
@@ -62,7 +65,7 @@ func (p *peer) replace(c *connection, method string) *connection {
 		switch {
 		case err != nil:
 			p.t.log.Debug("failed to open another connection to a peer", zap.Stringer("store", p.id), zap.Error(err))
-		case c.ctx.Err() != nil || !p.receivesOn(&c.routedStream) && (silent || p.better(c.route, next.route)):
+		case c.ctx.Err() != nil || !c.arrival.underWay() && (silent || p.better(c.route, next.route)):
 			c.cancel()
 			return next
 		default:
@@ -72,7 +75,7 @@ func (p *peer) replace(c *connection, method string) *connection {
 		case <-c.move: // signalled meanwhile; reroute repeats it if it still holds
 		default:
 		}
-		if silent {
+		if silent && !c.arrival.underWay() {
 			c.moveAfter(p.t.cfg.BackoffMax)
 		}
 	}

@@ -59,9 +59,7 @@ type peer struct {
 	diskFull  atomic.Bool // according to its last probe
 	path      path
 	claim     peerClaim
-	arrival   arrival
-	// sequence is that of the newest stream of requests, or nil.
-	sequence atomic.Pointer[sequence]
+	replies   atomic.Pointer[replyStream] // nil while there is none
 
 	ctx    context.Context // ends when the peer is removed or the transport closes
 	remove context.CancelFunc
@@ -108,17 +106,16 @@ func newPeer(t *Transport, id raftid.StoreID) *peer {
 	return p
 }
 
-func (c *Config) credentialsFor(a address) credentials.TransportCredentials {
-	switch {
-	case !a.secure:
-		return insecure.NewCredentials()
-	case c.Credentials != nil:
-		return c.Credentials
+func (c *Config) dial(a address, arrival *arrival, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
+	creds := insecure.NewCredentials()
+	if a.secure && c.Credentials != nil {
+		creds = c.Credentials
+	} else if a.secure {
+		creds = credentials.NewTLS(c.TLS)
 	}
-	return credentials.NewTLS(c.TLS)
-}
-
-func (c *Config) dial(a address, creds credentials.TransportCredentials, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
+	if arrival != nil {
+		creds = countingCredentials{creds, &arrival.bytes}
+	}
 	opts := []grpc.DialOption{
 		grpc.WithTransportCredentials(creds),
 		grpc.WithDisableRetry(), // it would keep a copy of what is sent
@@ -140,18 +137,11 @@ func (c *Config) dial(a address, creds credentials.TransportCredentials, extra .
 	return grpc.NewClient(a.target, append(opts, extra...)...)
 }
 
-func (p *peer) credentialsFor(a address, method string) credentials.TransportCredentials {
-	creds := p.t.cfg.credentialsFor(a)
-	if method == methodCalls {
-		return countingCredentials{creds, &p.arrival.bytes}
-	}
-	return creds
-}
-
-func (p *peer) dial(method string, r route.Route, attempt int) (*grpc.ClientConn, address, error) {
+// dial counts in arrival what the connection reads, unless that is nil.
+func (p *peer) dial(r route.Route, attempt int, arrival *arrival) (*grpc.ClientConn, address, error) {
 	if r != route.Direct {
 		a := address{target: "passthrough:///tunnel"}
-		conn, err := p.t.cfg.dial(a, p.credentialsFor(a, method), grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.dialTunnel(ctx, r) }))
+		conn, err := p.t.cfg.dial(a, arrival, grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.dialTunnel(ctx, r) }))
 		return conn, a, err
 	}
 	addrs := *p.addrs.Load()
@@ -159,27 +149,27 @@ func (p *peer) dial(method string, r route.Route, attempt int) (*grpc.ClientConn
 		return nil, address{}, errors.New("transport: the peer has no usable URL")
 	}
 	a := addrs[attempt%len(addrs)]
-	conn, err := p.t.cfg.dial(a, p.credentialsFor(a, method))
+	conn, err := p.t.cfg.dial(a, arrival)
 	return conn, a, err
 }
 
 // openAny is open with each of the peer's addresses in turn.
 func (p *peer) openAny(ctx context.Context, method string, r route.Route) (grpc.ClientStream, func(), error) {
-	s, free, err := p.open(ctx, method, r, 0)
+	s, free, err := p.open(ctx, method, r, 0, nil)
 	for attempt := 1; err != nil && r == route.Direct && attempt < len(*p.addrs.Load()) && ctx.Err() == nil; attempt++ {
-		s, free, err = p.open(ctx, method, r, attempt)
+		s, free, err = p.open(ctx, method, r, attempt, nil)
 	}
 	return s, free, err
 }
 
 // open opens a stream on a connection of its own. Cancel the context to end it; the returned function
 // then frees the connection.
-func (p *peer) open(ctx context.Context, method string, r route.Route, attempt int) (grpc.ClientStream, func(), error) {
+func (p *peer) open(ctx context.Context, method string, r route.Route, attempt int, arrival *arrival) (grpc.ClientStream, func(), error) {
 	if p.t.cfg.Metrics.Dialed != nil {
 		p.t.cfg.Metrics.Dialed(streamOfMethod[method])
 	}
 	p.padding.dialed.Add(1)
-	conn, addr, err := p.dial(method, r, attempt)
+	conn, addr, err := p.dial(r, attempt, arrival)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -160,8 +160,8 @@ type routedStream struct {
 	// A snapshot cannot resume, so it leaves its route only after that has failed for DownAfter.
 	snapshot bool
 	failed   int // consecutive looks
-	// calls is set for a stream of requests, which stays where it is while a reply arrives.
-	calls bool
+	// arrival is nil except for a stream of requests, which stays where it is while a slow reply is under way.
+	arrival *arrival
 }
 
 // renew dials a successor for an open stream that has fallen silent. The stream ends only once that has passed the
@@ -189,11 +189,6 @@ func (p *peer) better(from, to route.Route) bool {
 	return to != from && p.t.routes.works(p.id, to) && (to == route.Direct || !p.t.routes.works(p.id, from))
 }
 
-// receivesOn reports whether a reply is arriving on an open stream. A successor would have to start it again.
-func (p *peer) receivesOn(s *routedStream) bool {
-	return s.calls && s.move != nil && p.arrival.active()
-}
-
 // reroute moves the streams to the current route, and reports whether that is a working detour.
 func (p *peer) reroute() (detour bool) {
 	current := p.t.Route(p.id)
@@ -211,7 +206,7 @@ func (p *peer) reroute() (detour bool) {
 			s.failed = 0
 		}
 		switch {
-		case !p.better(s.route, current), p.receivesOn(s):
+		case !p.better(s.route, current), s.arrival.underWay():
 		case s.route == route.Direct && s.failed <= patience:
 		case s.move != nil:
 			signal(s.move)
@@ -228,7 +223,7 @@ func (p *peer) reopenStreams() {
 	p.routed.mu.Lock()
 	defer p.routed.mu.Unlock()
 	for s := range p.routed.streams {
-		if s.move != nil && !p.receivesOn(s) { // one that is still opening may be a successor, and has its own time limit
+		if s.move != nil && !s.arrival.underWay() { // one that is still opening may be a successor, and has its own time limit
 			s.renew()
 		}
 	}

@@ -19,7 +19,7 @@ func (c *Config) resumeTimeout() time.Duration { return 2 * c.DownAfter }
 func (p *peer) receiveReplies(c *connection, a *attachment) error {
 	delivered := a.delivered()
 	return a.receive(c.stream, func(b []byte) error {
-		p.arrival.finished()
+		c.arrival.finished()
 		before := delivered
 		delivered = a.delivered()
 		if delivered > before && c.route == route.Direct {
@@ -34,17 +34,20 @@ func (p *peer) sendCalls() {
 	defer p.calls.setUp(false)
 	abandon := time.AfterFunc(p.t.cfg.resumeTimeout(), p.calls.failIfSuspended)
 	defer abandon.Stop()
+	var seq *sequence
 	p.keep(methodCalls, p.retryCalls, func(c *connection) error {
 		ctx, cancel, s := c.ctx, c.cancel, c.stream
 		session := p.session()
 		unanswered := time.AfterFunc(p.t.cfg.connectTimeout(), cancel)
-		a, err := p.resumeCalls(s, p.sequence.Load())
+		a, err := p.resumeCalls(s, seq)
 		unanswered.Stop()
 		if err != nil {
 			return err
 		}
-		p.sequence.Store(a.sequence)
-		p.arrival.finished()
+		seq = a.sequence
+		c.arrival.finished() // the handshakes
+		p.replies.Store(&replyStream{c.arrival, seq})
+		defer p.replies.Store(nil)
 		received := make(chan error, 1)
 		go func() {
 			received <- p.receiveReplies(c, a)
@@ -58,7 +61,7 @@ func (p *peer) sendCalls() {
 		cancel()
 		err = errors.Join(err, <-received)
 		if session.Err() != nil || errors.Is(err, errBadAck) || errors.Is(err, errMalformedReply) {
-			p.sequence.Store(nil)
+			seq = nil
 			p.calls.setUp(false)
 		} else {
 			p.calls.suspend()

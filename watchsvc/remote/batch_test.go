@@ -38,11 +38,11 @@ func manyRegions() (*cluster, *store) {
 // withoutBatches is a network whose stores run release 0.8.
 type withoutBatches struct{ *cluster }
 
-func (n withoutBatches) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error) {
+func (n withoutBatches) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout, grace time.Duration) ([]byte, error) {
 	if method == rpcid.WatchHistoryBatch || method == rpcid.WatchLookupBatch {
 		return nil, errors.New("no handler")
 	}
-	return n.cluster.Call(ctx, to, method, payload, timeout)
+	return n.cluster.Call(ctx, to, method, payload, timeout, grace)
 }
 
 func TestCallsOfAResumedWatcherFollowTheStores(t *testing.T) {

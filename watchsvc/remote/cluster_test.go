@@ -107,7 +107,11 @@ func (c *cluster) Now() time.Duration           { return c.now }
 func (s *store) Regions() []pdpb.Descriptor     { return s.log[s.directory].regions }
 func (s *store) RegionsVersion() uint64         { return uint64(s.directory) }
 
-func (c *cluster) Receiving(id raftid.StoreID) bool { return c.now < c.stores[id-1].busyUntil }
+func (c *cluster) Receiving(id raftid.StoreID) bool {
+	const lingers = 100 * time.Millisecond // the transport reports a response that has just ended too
+	s := c.stores[id-1]
+	return s.eventTime > 0 && c.now < s.busyUntil+lingers
+}
 
 func (c *cluster) Sleep(_ context.Context, d time.Duration) error {
 	c.now += d
@@ -115,7 +119,7 @@ func (c *cluster) Sleep(_ context.Context, d time.Duration) error {
 	return nil
 }
 
-func (c *cluster) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, _ time.Duration) ([]byte, error) {
+func (c *cluster) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, _, _ time.Duration) ([]byte, error) {
 	c.calls[method]++
 	return c.stores[to-1].service.Server.ServeRead(ctx, method, payload)
 }

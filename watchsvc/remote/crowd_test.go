@@ -109,7 +109,7 @@ func (c *crowd) showCollected() {
 	}
 }
 
-func (c *crowd) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error) {
+func (c *crowd) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout, grace time.Duration) ([]byte, error) {
 	c.interleave(10)
 	switch s := c.stores[to-1]; {
 	case s.down:
@@ -118,7 +118,7 @@ func (c *crowd) Call(ctx context.Context, to raftid.StoreID, method uint8, paylo
 		c.now += timeout
 		return nil, context.DeadlineExceeded
 	}
-	return c.cluster.Call(ctx, to, method, payload, timeout)
+	return c.cluster.Call(ctx, to, method, payload, timeout, grace)
 }
 
 // interleave changes the cluster during one in so many steps of a read.

@@ -44,6 +44,7 @@ type poll struct {
 
 	deadline time.Duration
 	slack    time.Duration // the part of the deadline after the wait for events
+	grace    time.Duration // after the deadline, while the store's responses arrive
 	cancel   func()
 
 	done bool
@@ -90,12 +91,25 @@ func (p *poll) outdated(segments []*segment, current mvcc.Revision, eager bool) 
 	return len(segments) == 0 || slices.ContainsFunc(segments, func(g *segment) bool { return g.upstream.poll != p })
 }
 
+// timedOut reports whether to give up on a store's poll.
+func (s *Service) timedOut(p *poll, store raftid.StoreID, now time.Duration) bool {
+	return now >= p.deadline+p.grace || now >= p.deadline && !s.cfg.Network.Receiving(store)
+}
+
+// nextCheck returns when to ask timedOut again.
+func (p *poll) nextCheck(now time.Duration) time.Duration {
+	if now < p.deadline {
+		return p.deadline
+	}
+	return now + pollRetry
+}
+
 func isRevoked(f *watchsvc.Filter) bool { return f != nil && f.Revoked() }
 
 func (s *Service) startPoll(sub *subscription, current mvcc.Revision, eager bool, now time.Duration, send Send) {
 	p := newPoll(s, sub, current)
 	p.chooseMode(sub, eager)
-	p.slack = s.timeouts.ofCall(sub.store, pollSlack)
+	p.slack, p.grace = s.timeouts.of(sub.store, pollSlack), s.timeouts.grace()
 	p.deadline = now + p.request.wait + p.slack
 	sub.inflight, sub.replaced = p, false
 	p.send(s, sub.store, now, send)

@@ -18,7 +18,7 @@ func (s *Service) Run(ctx context.Context) {
 		ctx, cancel := context.WithCancel(ctx)
 		calls.Go(func() {
 			defer cancel()
-			done(s.cfg.Network.Call(ctx, to, rpcid.WatchPoll, payload, pollIdle+s.timeouts.ofCall(to, pollSlack)))
+			done(s.cfg.Network.Call(ctx, to, rpcid.WatchPoll, payload, pollIdle+s.timeouts.of(to, pollSlack), s.timeouts.grace()))
 		})
 		return cancel
 	}

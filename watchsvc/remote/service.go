@@ -59,8 +59,8 @@ type Network interface {
 	// Receiving reports whether a large response of a store is arriving slowly.
 	Receiving(store raftid.StoreID) bool
 	// Call sends a request with a method number from package rpcid and waits for the response,
-	// for no longer than timeout.
-	Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error)
+	// for no longer than timeout, and then for up to grace while Receiving holds.
+	Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout, grace time.Duration) ([]byte, error)
 }
 
 // Clock is monotonic time from any origin.

@@ -29,7 +29,7 @@ func (n *silentNetwork) Sleep(ctx context.Context, d time.Duration) error {
 	return ctx.Err()
 }
 
-func (n *silentNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error) {
+func (n *silentNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout, _ time.Duration) ([]byte, error) {
 	if n.healed.Load() {
 		return n.stores[to-1].service.Server.ServeRead(ctx, method, payload)
 	}

@@ -69,7 +69,7 @@ func (s *Service) takeResponses(now time.Duration) (due []*segment) {
 	defer s.mu.Unlock()
 	s.syncDirectory()
 	for _, sub := range s.subscriptions {
-		if p := sub.inflight; p != nil && (p.done || now >= p.deadline) {
+		if p := sub.inflight; p != nil && (p.done || s.timedOut(p, sub.store, now)) {
 			sub.stop(now + pollEvery)
 			s.finish(sub, p, now)
 		}
@@ -110,7 +110,7 @@ func (s *Service) sendPolls(now time.Duration, send Send) (next time.Duration) {
 			s.startPoll(sub, current, eager, now, send)
 		}
 		if p := sub.inflight; p != nil {
-			next = min(next, p.deadline)
+			next = min(next, p.nextCheck(now))
 		} else if len(sub.segments) > 0 {
 			next = min(next, sub.nextAt)
 		}

@@ -11,15 +11,15 @@ import (
 const (
 	// stretchMax bounds how often a store's timeouts double.
 	stretchMax = 3
-	// narrowTimeout is enough for a page on a link of 20 KiB/s.
-	narrowTimeout = time.Minute
+	// narrowGrace is enough for a page on a link of 20 KiB/s.
+	narrowGrace = time.Minute
 )
 
 // timeouts adapts the waits for each store, which may be far away or overloaded.
 //
 // A response that was abandoned still fills its link. If this store's own links are narrow, trying one source after
-// another would fill them all, and no page would ever arrive. So once a response has been late while it was arriving,
-// all calls get narrowTimeout, until no response has arrived slowly for as long.
+// another would fill them all, and no page would ever arrive. So only the first response that is late while it arrives is
+// abandoned, in case just that source is narrow. Later calls are prolonged while their store's responses arrive.
 type timeouts struct {
 	cfg   *Config
 	scale float64 // from Config.ElectionTimeout; at least 1
@@ -44,24 +44,22 @@ func (t *timeouts) of(store raftid.StoreID, usual time.Duration) time.Duration {
 	return t.scaled(usual) << t.stretch[store]
 }
 
-// ofCall returns the timeout for a call to a store.
-func (t *timeouts) ofCall(store raftid.StoreID, usual time.Duration) time.Duration {
-	timeout := t.of(store, usual)
+// grace returns for how long a call may outlast its timeout while its store's responses arrive.
+func (t *timeouts) grace() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.cfg.Clock.Now() < t.narrowUntil {
-		return max(timeout, narrowTimeout)
+		return narrowGrace
 	}
-	return timeout
+	return 0
 }
 
 // observe doubles a store's timeouts after one has expired, and halves them when half would have sufficed.
 func (t *timeouts) observe(store raftid.StoreID, took, timeout time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := t.cfg.Clock.Now()
-	if (took >= timeout || now < t.narrowUntil) && t.cfg.Network.Receiving(store) {
-		t.narrowUntil = now + narrowTimeout
+	if took >= timeout && t.cfg.Network.Receiving(store) {
+		t.narrowUntil = t.cfg.Clock.Now() + narrowGrace
 	}
 	switch n := t.stretch[store]; {
 	case took >= timeout:
@@ -88,8 +86,8 @@ func (t *timeouts) setSilent(store raftid.StoreID, silent bool) {
 
 // callStore calls a store for a page of history or previous values.
 func (h *History) callStore(ctx context.Context, store raftid.StoreID, method uint8, request []byte) ([]byte, error) {
-	began, timeout := h.cfg.Clock.Now(), h.timeouts.ofCall(store, readTimeout)
-	data, err := h.cfg.Network.Call(ctx, store, method, request, timeout)
+	began, timeout := h.cfg.Clock.Now(), h.timeouts.of(store, readTimeout)
+	data, err := h.cfg.Network.Call(ctx, store, method, request, timeout, h.timeouts.grace())
 	if ctx.Err() == nil { // a canceled call says nothing about the store
 		took := h.cfg.Clock.Now() - began
 		h.timeouts.observe(store, took, timeout)

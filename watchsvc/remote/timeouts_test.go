@@ -44,7 +44,7 @@ func TestEventsArriveOverNarrowLinks(t *testing.T) {
 	w, source, spare := watchRemotely()
 	source.eventTime, spare.eventTime = pageTime, pageTime
 	const firstTimeout = pollUrgent + pollSlack + 3*pollRetry
-	// This outlasts narrowTimeout. A poll that is replaced while its response is on the way costs a second response.
+	// This outlasts narrowGrace. A poll that is replaced while its response is on the way costs a second response.
 	for range 4 {
 		w.putEverywhere()
 		w.run(firstTimeout + 2*pageTime)
@@ -53,14 +53,14 @@ func TestEventsArriveOverNarrowLinks(t *testing.T) {
 		}
 	}
 
+	// A silent source gets no grace.
 	source.eventTime, spare.eventTime = 0, 0
-	w.run(narrowTimeout + pollIdle)
 	if w.service.sourceOf(nil) != source.service.cfg.Self {
 		source, spare = spare, source
 	}
 	source.silent = true
 	w.putEverywhere()
-	w.expect(t, firstTimeout, spare)
+	w.expect(t, pollUrgent+pollSlack<<stretchMax+3*pollRetry, spare)
 }
 
 func TestOneNarrowSourceIsReplaced(t *testing.T) {
@@ -75,12 +75,12 @@ type narrowNetwork struct{ *cluster }
 
 func (narrowNetwork) Receiving(raftid.StoreID) bool { return true }
 
-func (n narrowNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error) {
-	n.now += min(timeout, pageTime)
-	if timeout < pageTime {
+func (n narrowNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout, grace time.Duration) ([]byte, error) {
+	n.now += min(timeout+grace, pageTime)
+	if timeout+grace < pageTime {
 		return nil, context.DeadlineExceeded
 	}
-	return n.cluster.Call(ctx, to, method, payload, timeout)
+	return n.cluster.Call(ctx, to, method, payload, timeout, grace)
 }
 
 func TestHistoryArrivesOverNarrowLinks(t *testing.T) {

@@ -70,10 +70,8 @@ func (o watchOrder) Current() mvcc.Revision { return o.current() }
 // watchNetwork implements remote.Network.
 type watchNetwork struct{ *transport.Transport }
 
-func (w watchNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	return w.Transport.Call(ctx, to, transport.Method(method), payload)
+func (w watchNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout, grace time.Duration) ([]byte, error) {
+	return w.CallWithin(ctx, timeout, grace, to, transport.Method(method), payload)
 }
 
 // watchedOracle tells the hub of compactions that this node acknowledges: pd's stream may bring

@@ -120,7 +120,7 @@ func (e watchEnv) poll(to raftid.StoreID, payload []byte, done func([]byte, erro
 }
 
 // Call runs the handler directly, because the only goroutine cannot wait for a packet. Some calls fail.
-func (e watchEnv) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, _ time.Duration) ([]byte, error) {
+func (e watchEnv) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, _, _ time.Duration) ([]byte, error) {
 	w := e.s.w
 	at := w.store(to)
 	if !at.up || !e.s.admits(at) || !w.connected(e.s.i, at.i) || !w.calm && w.chance(10) {
