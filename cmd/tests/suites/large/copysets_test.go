@@ -79,8 +79,9 @@ func TestUpgradedClusterCopiesOnlyForANewMember(t *testing.T) {
 	}
 
 	c.StopNodes(c.Nodes...)
+	c.Bin = tc.Braid(t) // for the member that is added
 	for _, n := range c.Nodes {
-		n.Bin = tc.Braid(t)
+		n.Bin = c.Bin
 	}
 	c.StartAll()
 	c.Admin("scheduler", "resume")
