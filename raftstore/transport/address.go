@@ -20,6 +20,7 @@ import (
 // address is a parsed peer URL.
 type address struct {
 	url    string
+	public string // the URL without a user and password
 	target string // as gRPC names it
 	secure bool
 	tcp    *hostdial.Dialer // nil for a Unix socket or a tunnel
@@ -33,7 +34,8 @@ func (c *Config) address(text string) (address, error) {
 	if err != nil {
 		return address{}, err
 	}
-	a := address{url: text, secure: u.Scheme == "https" || u.Scheme == "unixs"}
+	u.User = nil
+	a := address{url: text, public: u.String(), secure: u.Scheme == "https" || u.Scheme == "unixs"}
 	switch u.Scheme {
 	case "http", "https":
 		if u.Host == "" {

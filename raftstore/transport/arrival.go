@@ -58,7 +58,7 @@ func (a *arrival) look(downAfter int64) (grown bool) {
 func (a *arrival) recent() bool { return a.looks.Load() > 0 }
 
 // underWay reports whether a successor of the connection would have to start a slow message again.
-func (a *arrival) underWay() bool { return a != nil && a.grown.Load() && a.recent() }
+func (a *arrival) underWay() bool { return a.grown.Load() && a.recent() }
 
 // replyStream is the stream on which a peer's replies arrive at present.
 type replyStream struct {
@@ -76,6 +76,20 @@ func (p *peer) lookAtArrival() {
 	if grown {
 		// The peer's gRPC server closes a connection on which it reads nothing, because its ping waits behind the reply.
 		s.sequence.acknowledgeNow()
+	}
+}
+
+// awaitSlowReply returns when no slow reply is under way on a connection, because it has ended or stalled.
+func (p *peer) awaitSlowReply(c *connection) {
+	// After a reply, the next one needs two looks to count as slow.
+	tick := time.NewTicker(p.t.cfg.PingInterval / looksPerPing / 2)
+	defer tick.Stop()
+	for c.arrival != nil && c.arrival.underWay() {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-tick.C:
+		}
 	}
 }
 

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"braid/raftstore/raftid"
-	"braid/raftstore/route"
 	"braid/raftstore/transport/transporttest"
 )
 
@@ -48,16 +48,23 @@ func TestArrival(t *testing.T) {
 	}
 }
 
-func TestSlowReply(t *testing.T) {
-	const rate, replyBytes, ignored = 64 << 10, 256 << 10, Method(41)
-	var way *transporttest.Proxy
-	var requests atomic.Int64
-	nodes := cluster(t, 2, func(i int, c *Config) {
+const (
+	narrowRate     = 64 << 10
+	slowReplyBytes = 4 * narrowRate
+	// unanswered is a method whose handler never replies.
+	unanswered Method = 41
+)
+
+// narrowWay returns store 1, which reaches store 2 only through a proxy, and counts its messages of requests.
+func narrowWay(t *testing.T, downAfter time.Duration, requests *atomic.Int64) (caller *node, way *transporttest.Proxy) {
+	caller = cluster(t, 2, func(i int, c *Config) {
+		c.DownAfter = downAfter
 		if i > 0 {
-			c.Peers = map[raftid.StoreID][]string{1: {"http://127.0.0.1:1"}} // so that there is no other route
+			c.Peers = map[raftid.StoreID][]string{1: {"http://127.0.0.1:1"}}
 			return
 		}
 		way = transporttest.NewProxy(t, strings.TrimPrefix(c.Peers[2][0], "http://"))
+		way.Narrow(narrowRate)
 		c.Peers = map[raftid.StoreID][]string{2: {"http://" + way.Addr()}}
 		c.Metrics.Message = func(traffic Traffic) {
 			if traffic == TrafficRequest {
@@ -66,31 +73,40 @@ func TestSlowReply(t *testing.T) {
 		}
 	}, func(i int, tr *Transport) {
 		echoCalls(i, tr)
-		tr.HandleCall(ignored, func(context.Context, raftid.StoreID, []byte, func([]byte, error)) {})
-	})
-	caller := nodes[0]
+		tr.HandleCall(unanswered, func(context.Context, raftid.StoreID, []byte, func([]byte, error)) {})
+	})[0]
+	awaitSmallReply(t, caller)
+	return caller, way
+}
+
+func awaitSmallReply(t *testing.T, caller *node) {
+	t.Helper()
 	eventually(t, "a small reply", func() bool {
-		_, err := caller.Call(t.Context(), 2, 40, nil)
+		_, err := caller.CallWithin(t.Context(), time.Second, 0, 2, 40, nil)
 		return err == nil
 	})
-	_, err := caller.CallWithin(t.Context(), time.Millisecond, time.Hour, 2, ignored, nil)
+}
+
+func TestSlowReply(t *testing.T) {
+	var requests atomic.Int64
+	caller, _ := narrowWay(t, 5*time.Second, &requests)
+	_, err := caller.CallWithin(t.Context(), time.Millisecond, time.Hour, 2, unanswered, nil)
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("a call without a reply: %v", err)
 	}
 
-	way.Narrow(rate)
 	large := make(chan error, 1)
 	go func() {
-		_, err := caller.Call(t.Context(), 2, 40, make([]byte, replyBytes))
+		_, err := caller.Call(t.Context(), 2, 40, make([]byte, slowReplyBytes))
 		large <- err
 	}()
 	eventually(t, "the start of the reply", func() bool { return caller.Receiving(2) })
 	sent, replies := requests.Load(), caller.peer(2).replies.Load()
-	eventually(t, "acknowledgements during the reply", func() bool { return requests.Load() > sent+1 })
 	caller.peer(2).reopenStreams()
-	_, err = caller.CallWithin(t.Context(), time.Millisecond, 0, 2, ignored, nil)
+	eventually(t, "acknowledgements during the reply", func() bool { return requests.Load() > sent+1 })
+	_, err = caller.CallWithin(t.Context(), time.Millisecond, 0, 2, 40, nil)
 	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a call without grace: %v", err)
+		t.Errorf("a call behind the reply, without grace: %v", err)
 	}
 	_, err = caller.CallWithin(t.Context(), time.Millisecond, time.Minute, 2, 40, nil)
 	if err != nil {
@@ -104,48 +120,35 @@ func TestSlowReply(t *testing.T) {
 	}
 }
 
-// unstartedPeer returns store 2 as store 1 sees it. Store 3 can relay.
-func unstartedPeer(t *testing.T) *peer {
-	url := []string{"http://127.0.0.1:1"}
-	tr, err := New(Config{Self: 1, Peers: map[raftid.StoreID][]string{2: url, 3: url}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(tr.Close)
-	return tr.peer(2)
-}
-
-func TestCallsStayWhileAReplyArrives(t *testing.T) {
-	for name, disturb := range map[string]func(*peer){
-		"better route": func(p *peer) { p.reroute() },
-		"silent pings": (*peer).reopenStreams,
-	} {
-		for _, ended := range []bool{false, true} {
-			p := unstartedPeer(t)
-			for range route.SuspectTicks {
-				p.t.routes.probed(3, route.Outgoing, nil)
-				p.t.routes.tick(false)
-			}
-			frames, calls := &routedStream{move: make(chan struct{}, 1)}, &routedStream{move: make(chan struct{}, 1), arrival: &arrival{}}
-			for range 2 {
-				calls.arrival.bytes.Add(growthBytesMin)
-				calls.arrival.look(2)
-			}
-			if ended {
-				calls.arrival.finished()
-			}
-			defer p.follow(frames)()
-			defer p.follow(calls)()
-			disturb(p)
-			if framesMove, callsMove := len(frames.move) > 0, len(calls.move) > 0; !framesMove || callsMove != ended {
-				t.Errorf("%s, the reply has ended: %v; frames move: %v, calls move: %v", name, ended, framesMove, callsMove)
+// The proxy goes on acknowledging, so TCP never ends the dead connection.
+func TestStreamThatDiesInASlowReplyIsReplaced(t *testing.T) {
+	caller, way := narrowWay(t, time.Second, new(atomic.Int64))
+	ctx, cancel := context.WithCancel(t.Context())
+	var calls sync.WaitGroup
+	calls.Go(func() {
+		for ctx.Err() == nil {
+			_, err := caller.Call(ctx, 2, 40, make([]byte, slowReplyBytes))
+			if err != nil {
+				time.Sleep(time.Millisecond) // a caller's backoff
 			}
 		}
-	}
+	})
+	defer calls.Wait()
+	defer cancel()
+	eventually(t, "the start of a reply", func() bool { return caller.Receiving(2) })
+	way.Forget()
+	way.Narrow(0)
+	cancel()
+	awaitSmallReply(t, caller)
 }
 
 func TestPaddingPauses(t *testing.T) {
-	p := unstartedPeer(t)
+	tr, err := New(Config{Self: 1, Peers: map[raftid.StoreID][]string{2: {"http://127.0.0.1:1"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tr.Close()
+	p := tr.peer(2)
 	p.reached()
 	synctest.Test(t, func(t *testing.T) {
 		old := &padder{peer: p}

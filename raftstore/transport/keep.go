@@ -22,6 +22,8 @@ type connection struct {
 	ctx    context.Context
 	stream grpc.ClientStream
 	close  func()
+	// arrival is nil except for a stream of requests.
+	arrival *arrival
 }
 
 // connect opens a link directly, and other streams on the current route.
@@ -61,11 +63,12 @@ func (p *peer) replace(c *connection, method string) *connection {
 		case <-c.move:
 		}
 		next, err := p.connect(method, attempt)
+		p.awaitSlowReply(c)
 		silent := c.silent.Load()
 		switch {
 		case err != nil:
 			p.t.log.Debug("failed to open another connection to a peer", zap.Stringer("store", p.id), zap.Error(err))
-		case c.ctx.Err() != nil || !c.arrival.underWay() && (silent || p.better(c.route, next.route)):
+		case c.ctx.Err() != nil || silent || p.better(c.route, next.route):
 			c.cancel()
 			return next
 		default:
@@ -75,7 +78,7 @@ func (p *peer) replace(c *connection, method string) *connection {
 		case <-c.move: // signalled meanwhile; reroute repeats it if it still holds
 		default:
 		}
-		if silent && !c.arrival.underWay() {
+		if silent {
 			c.moveAfter(p.t.cfg.BackoffMax)
 		}
 	}
@@ -171,7 +174,7 @@ func (c *connection) outlasts(t time.Time) bool {
 // urls returns the peer's usable URLs. gRPC's errors have no scheme, which is a common thing to get wrong.
 func (p *peer) urls() (urls []string) {
 	for _, a := range *p.addrs.Load() {
-		urls = append(urls, a.url)
+		urls = append(urls, a.public)
 	}
 	return urls
 }

@@ -30,7 +30,7 @@ func TestNewPeerIsNoCauseForAWarning(t *testing.T) {
 		way.RefuseNew()
 		cfg := Config{
 			Self: 1, ClusterID: 77, PingInterval: 50 * time.Millisecond, DownAfter: downAfter, BackoffMax: 50 * time.Millisecond,
-			Peers: map[raftid.StoreID][]string{1: {"http://" + listeners[0].Addr().String()}, 2: {"http://" + way.Addr()}},
+			Peers: map[raftid.StoreID][]string{1: {"http://" + listeners[0].Addr().String()}, 2: {"http://user:secret@" + way.Addr()}},
 		}
 		second := cfg
 		second.Self = 2

@@ -160,8 +160,6 @@ type routedStream struct {
 	// A snapshot cannot resume, so it leaves its route only after that has failed for DownAfter.
 	snapshot bool
 	failed   int // consecutive looks
-	// arrival is nil except for a stream of requests, which stays where it is while a slow reply is under way.
-	arrival *arrival
 }
 
 // renew dials a successor for an open stream that has fallen silent. The stream ends only once that has passed the
@@ -206,7 +204,7 @@ func (p *peer) reroute() (detour bool) {
 			s.failed = 0
 		}
 		switch {
-		case !p.better(s.route, current), s.arrival.underWay():
+		case !p.better(s.route, current):
 		case s.route == route.Direct && s.failed <= patience:
 		case s.move != nil:
 			signal(s.move)
@@ -223,7 +221,7 @@ func (p *peer) reopenStreams() {
 	p.routed.mu.Lock()
 	defer p.routed.mu.Unlock()
 	for s := range p.routed.streams {
-		if s.move != nil && !s.arrival.underWay() { // one that is still opening may be a successor, and has its own time limit
+		if s.move != nil { // one that is still opening may be a successor, and has its own time limit
 			s.renew()
 		}
 	}

@@ -18,8 +18,8 @@ const (
 // timeouts adapts the waits for each store, which may be far away or overloaded.
 //
 // A response that was abandoned still fills its link. If this store's own links are narrow, trying one source after
-// another would fill them all, and no page would ever arrive. So only the first response that is late while it arrives is
-// abandoned, in case just that source is narrow. Later calls are prolonged while their store's responses arrive.
+// another would fill them all, and no page would ever arrive. A response that is late while it arrives is still abandoned at
+// first, in case just that source is narrow. Calls that start after that are prolonged while responses arrive.
 type timeouts struct {
 	cfg   *Config
 	scale float64 // from Config.ElectionTimeout; at least 1

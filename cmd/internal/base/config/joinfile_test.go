@@ -23,6 +23,7 @@ func TestJoinBesideAFile(t *testing.T) {
 	}{
 		"file as a flag":     {[]string{"--config-file", without, join}, nil, true},
 		"file as a variable": {[]string{join}, []string{"ETCD_CONFIG_FILE=" + without}, true},
+		"join as a variable": {[]string{"--config-file", without}, []string{"ETCD_JOIN=http://10.0.0.1:2379"}, true},
 		"the file joins too": {[]string{"--config-file", with, join}, nil, false},
 		"another flag":       {[]string{"--config-file", without, "--name=m5"}, nil, false},
 	} {

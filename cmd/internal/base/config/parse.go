@@ -73,7 +73,7 @@ func Parse(args, environ []string) (*Parsed, error) {
 	c := &Config{}
 	if file != "" {
 		p.File = file
-		err = cmp.Or(p.readFile(c, file), refuseIgnoredJoin(c, file, given))
+		err = cmp.Or(p.readFile(c, file), refuseIgnoredJoin(c, file, cmp.Or(given["join"], env["ETCD_JOIN"])))
 	} else {
 		err = cmp.Or(p.readFlags(c, given, line.order, env), p.refuseConfig(given))
 	}
@@ -112,11 +112,11 @@ func (p *Parsed) refuseConfig(flags map[string]string) error {
 }
 
 // refuseIgnoredJoin keeps a node that was meant to join from founding an empty cluster.
-func refuseIgnoredJoin(c *Config, file string, flags map[string]string) error {
-	if flags["join"] == "" || c.Join.Enabled() {
+func refuseIgnoredJoin(c *Config, file, join string) error {
+	if join == "" || c.Join.Enabled() {
 		return nil
 	}
-	return &UsageError{fmt.Sprintf("--join would be ignored, like all flags beside a configuration file; put join and its credentials in %s", file)}
+	return &UsageError{fmt.Sprintf("--join or ETCD_JOIN would be ignored, like all flags and variables beside a configuration file; put join and its credentials in %s", file)}
 }
 
 // IsNodeCommandLine reports whether args are well-formed flags of a node. It reads no file.
