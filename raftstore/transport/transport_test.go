@@ -113,7 +113,9 @@ func TestFramesInOrder(t *testing.T) {
 	const n = 2000
 	var mu sync.Mutex
 	got := map[Kind][]string{}
-	nodes := cluster(t, 2, nil, func(i int, tr *Transport) {
+	// A late probe would change the route, which loses the frames in flight.
+	keepRoute := func(_ int, c *Config) { c.PingInterval = time.Minute }
+	nodes := cluster(t, 2, keepRoute, func(i int, tr *Transport) {
 		for _, k := range []Kind{KindRaft, KindOrder} {
 			tr.Handle(k, func(from raftid.StoreID, b []byte) {
 				mu.Lock()
