@@ -1,26 +1,31 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/credentials"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/route"
 )
 
 // gRPC delivers only whole messages, and a large reply takes many seconds on a narrow link. It also delays the probes
-// on that link, so the route seems to have failed. Moving the stream to another route, or asking another peer, would
-// start the reply again and fill one more link. So a store counts the bytes of the unfinished message. They say nothing
-// about the peer's health, since its kernel may be sending what it has buffered.
+// on that link, so the route seems to have failed. Moving the stream to another route, or asking another peer, starts
+// the reply again, which only fills one more link if all are narrow. So a store counts the bytes of the unfinished
+// message. They say nothing about the peer's health, since its kernel may be sending what it has buffered.
 
 const (
 	// growthBytesMin is less than a TCP segment, and more than gRPC's own frames add between two looks.
 	growthBytesMin = 512
 	// stallDownAfters is how long a message may stop growing, in multiples of DownAfter. It covers a few retransmissions.
 	stallDownAfters = 3
+	// slowLinkMemory is how long a slow reply counts against its link.
+	slowLinkMemory = time.Minute
 )
 
 // arrival follows the unfinished message on one connection for calls.
@@ -62,6 +67,7 @@ func (a *arrival) underWay() bool { return a.grown.Load() && a.recent() }
 
 // replyStream is the stream on which a peer's replies arrive at present.
 type replyStream struct {
+	route    route.Route
 	arrival  *arrival
 	sequence *sequence
 }
@@ -76,7 +82,39 @@ func (p *peer) lookAtArrival() {
 	if grown {
 		// The peer's gRPC server closes a connection on which it reads nothing, because its ping waits behind the reply.
 		s.sequence.acknowledgeNow()
+		p.t.slowLinks.add(p.lastHop(s.route))
 	}
+}
+
+// lastHop returns the store over whose link a peer's replies arrive on a route.
+func (p *peer) lastHop(r route.Route) raftid.StoreID { return cmp.Or(r.Via, p.id) }
+
+// slowLinks remembers when replies last arrived slowly over the link from each store.
+type slowLinks struct {
+	mu   sync.Mutex
+	last map[raftid.StoreID]time.Time
+}
+
+func (s *slowLinks) add(from raftid.StoreID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.last == nil {
+		s.last = map[raftid.StoreID]time.Time{}
+	}
+	s.last[from] = time.Now()
+}
+
+func (s *slowLinks) has(from raftid.StoreID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	at, ok := s.last[from]
+	return ok && time.Since(at) < slowLinkMemory
+}
+
+// restartIsFutile reports whether next would replace c, and start its slow reply again on a link that was slow too.
+// All calls queue behind such a reply, so any other link is worth a try.
+func (p *peer) restartIsFutile(c, next *connection) bool {
+	return (next.route != c.route || c.silent.Load()) && p.t.slowLinks.has(p.lastHop(next.route))
 }
 
 // awaitSlowReply returns when no slow reply is under way on a connection, because it has ended or stalled.

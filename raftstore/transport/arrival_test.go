@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/route"
 	"braid/raftstore/transport/transporttest"
 )
 
@@ -118,6 +119,60 @@ func TestSlowReply(t *testing.T) {
 	if caller.peer(2).replies.Load() != replies {
 		t.Error("the stream was replaced during the reply")
 	}
+	if !caller.slowLinks.has(2) {
+		t.Error("the reply does not count against its link")
+	}
+}
+
+func TestSlowLinks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s slowLinks
+		s.add(2)
+		if !s.has(2) || s.has(3) {
+			t.Error("exactly the slow link must be remembered")
+		}
+		time.Sleep(slowLinkMemory)
+		if s.has(2) {
+			t.Error("a slow link was not forgotten")
+		}
+	})
+}
+
+func TestCallsLeaveOneNarrowLink(t *testing.T) {
+	caller := cluster(t, 2, func(_ int, c *Config) { c.PingInterval, c.DownAfter = time.Second, time.Minute }, echoCalls)[0]
+	awaitSmallReply(t, caller)
+	eventually(t, "a link", func() bool { return caller.routes.works(2, route.Direct) })
+	p, failedRelay := caller.peer(2), route.Route{Via: 3}
+	// move asks a connection on the relay to move, during a slow reply that ends only when the test says so.
+	move := func() (reply *arrival, moved *atomic.Bool) {
+		c, moved := &connection{arrival: &arrival{}}, new(atomic.Bool)
+		c.ctx, c.cancel = context.WithCancel(t.Context())
+		c.route, c.move = failedRelay, make(chan struct{}, 1)
+		c.arrival.grown.Store(true)
+		c.arrival.looks.Store(1)
+		signal(c.move)
+		go func() {
+			next := p.replace(c, methodCalls)
+			if next != nil {
+				next.close()
+				moved.Store(true)
+			}
+		}()
+		return c.arrival, moved
+	}
+
+	caller.slowLinks.add(failedRelay.Via)
+	_, moved := move()
+	eventually(t, "a move during the reply", moved.Load)
+
+	caller.slowLinks.add(2)
+	reply, moved := move()
+	time.Sleep(200 * time.Millisecond) // a wrong move would take a few milliseconds
+	if moved.Load() {
+		t.Fatal("the calls moved during the reply, although the other link was slow too")
+	}
+	reply.finished()
+	eventually(t, "a move after the reply", moved.Load)
 }
 
 // The proxy goes on acknowledging, so TCP never ends the dead connection.

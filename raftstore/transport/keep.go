@@ -63,7 +63,9 @@ func (p *peer) replace(c *connection, method string) *connection {
 		case <-c.move:
 		}
 		next, err := p.connect(method, attempt)
-		p.awaitSlowReply(c)
+		if err == nil && p.restartIsFutile(c, next) {
+			p.awaitSlowReply(c)
+		}
 		silent := c.silent.Load()
 		switch {
 		case err != nil:

@@ -46,7 +46,7 @@ func (p *peer) sendCalls() {
 		}
 		seq = a.sequence
 		c.arrival.finished() // the handshakes
-		p.replies.Store(&replyStream{c.arrival, seq})
+		p.replies.Store(&replyStream{c.route, c.arrival, seq})
 		defer p.replies.Store(nil)
 		received := make(chan error, 1)
 		go func() {

@@ -160,6 +160,7 @@ type Transport struct {
 	delayMax    time.Duration // by which a look may be late before that suggests a lack of CPU
 	local       *sendQueue    // frames to ourselves
 	routes      routes
+	slowLinks   slowLinks
 	tunnels     tunnelListener
 	echo        *echo
 
