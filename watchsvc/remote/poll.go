@@ -132,7 +132,7 @@ func newPoll(s *Service, sub *subscription, current mvcc.Revision) *poll {
 		if s.cfg.Mutants.DropCursor && firstPoll {
 			after = max(after, current)
 		}
-		// Only a response shows that the region has a leader again, and streams that require one end soon.
+		// A response shows whether the region has a leader, and streams that require one end soon.
 		doubtful := g.leaderless.Load() || g.upstream.failed
 		p.behind = p.behind || doubtful || after < current
 		p.unproven = p.unproven || doubtful || firstPoll

@@ -194,6 +194,31 @@ func TestRegionWithoutQuorumIsLedAgainAfterFailOver(t *testing.T) {
 	}
 }
 
+func TestVotersThatReturnAreNoLossOfLeader(t *testing.T) {
+	w, source, spare := watchRemotely()
+	led := w.service.segments[0].Led
+	source.silent, spare.silent = true, true
+	outage := func() {
+		t.Helper()
+		source.down = true // there are two voters
+		w.run(2*pollIdle + 8*pollSlack)
+		if led() {
+			t.Fatal("a region without a quorum counts as having a leader")
+		}
+		source.down = false
+		w.run(2 * pollRetry)
+	}
+	outage()
+	if !led() {
+		t.Error("the voters are back, and the region still counts as having no leader")
+	}
+	w.run(2 * unreachableAfter)
+	outage()
+	if led() {
+		t.Error("the voters' return hides that the region cannot be reached")
+	}
+}
+
 func TestBriefLagKeepsSource(t *testing.T) {
 	w, source, spare := watchRemotely()
 	w.put('a')

@@ -36,6 +36,8 @@ type upstream struct {
 	poll     *poll // the last that named the segment
 	failed   bool  // no poll has brought an update since failedAt
 	failedAt time.Duration
+	// votersDown is set while the region counts as leaderless only because too few of its voters were up.
+	votersDown bool
 	// The order had reached goal at goalAt.
 	goal   mvcc.Revision
 	goalAt time.Duration
@@ -155,9 +157,13 @@ func (s *Service) assign(now time.Duration) (next time.Duration) {
 			if up.store != 0 {
 				sub := s.subscriptionOf(up.store)
 				sub.segments = append(sub.segments, g)
+				s.noticeVoters(g)
+				if up.votersDown {
+					next = min(next, now+pollRetry)
+				}
 				continue
 			}
-			g.leaderless.Store(true)
+			g.loseVoters()
 			up.retryAt = now + pollRetry
 		}
 		next = min(next, up.retryAt)
@@ -213,7 +219,7 @@ func (s *Service) finish(sub *subscription, p *poll, now time.Duration) {
 
 func (s *Service) apply(g *segment, u *update, filter *watchsvc.Filter, now time.Duration) {
 	g.leaderless.Store(!u.hasLeader)
-	g.upstream.failed = false
+	g.upstream.failed, g.upstream.votersDown = false, false
 	g.floor.raise(u.floor)
 	cursor := g.feed.Through()
 	// The sender's replica may not have applied a split that divided this segment.
@@ -245,12 +251,36 @@ func (s *Service) replaceFailed(g *segment, now time.Duration) {
 		up.failed, up.failedAt = true, now
 	}
 	up.retryAt = now + pollRetry
-	alive := func(store raftid.StoreID) bool { return store == s.cfg.Self || s.cfg.Network.Alive(store) }
-	d := s.regionOf(g.span.Start)
-	if d == nil || !d.QuorumOf(alive) || now-up.failedAt >= unreachableAfter || s.cfg.Mutants.FailedPollIsLeaderless {
+	switch {
+	case now-up.failedAt >= unreachableAfter || s.cfg.Mutants.FailedPollIsLeaderless:
+		up.votersDown = false
 		g.leaderless.Store(true)
+	case !s.quorumIsUp(g):
+		g.loseVoters()
 	}
 	s.failOver(g)
+}
+
+func (s *Service) quorumIsUp(g *segment) bool {
+	d := s.regionOf(g.span.Start)
+	return d != nil && d.QuorumOf(func(store raftid.StoreID) bool { return store == s.cfg.Self || s.cfg.Network.Alive(store) })
+}
+
+// loseVoters counts a region as leaderless until its voters return, unless it has no leader for another reason.
+func (g *segment) loseVoters() {
+	if !g.leaderless.Load() {
+		g.upstream.votersDown = true
+		g.leaderless.Store(true)
+	}
+}
+
+// noticeVoters undoes loseVoters without waiting for a response. On narrow links, voters can seem down for a moment,
+// and the next response takes longer than a stream may be without a leader.
+func (s *Service) noticeVoters(g *segment) {
+	if g.upstream.votersDown && s.quorumIsUp(g) {
+		g.upstream.votersDown = false
+		g.leaderless.Store(false)
+	}
 }
 
 // failOver moves a segment to the next live peer (W2).
