@@ -43,7 +43,7 @@ type Parsed struct {
 // Parse reads the command line (without the program's name) and the environment ("K=V" strings).
 // A flag wins over its environment variable, which wins over the default; combine decides about a
 // repeated flag. With --config-file or ETCD_CONFIG_FILE all other flags and variables are
-// ignored, as in etcd.
+// ignored, as in etcd, but see refuseIgnoredJoin.
 func Parse(args, environ []string) (*Parsed, error) {
 	if len(args) == 1 && args[0] == "-v" { // beside other flags it is etcd's log verbosity, which is ignored
 		return &Parsed{Version: true}, nil

@@ -368,7 +368,7 @@ var Table = []Flag{
 	{Name: "test.outputdir", Fate: Inert, Why: whyOldName},
 
 	// Handled by Parse itself.
-	{Name: "config-file", Usage: "Path to a YAML file with flag names as keys. When given, other flags and environment variables are ignored."},
+	{Name: "config-file", Usage: "Path to a YAML file with flag names as keys. When given, other flags and environment variables are ignored, and --join is refused unless the file has it too."},
 	{Name: "version", Kind: Bool, Default: "false", Usage: "Print the version and exit."},
 }
 
