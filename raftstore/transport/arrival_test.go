@@ -101,7 +101,7 @@ func TestSlowReply(t *testing.T) {
 		_, err := caller.Call(t.Context(), 2, 40, make([]byte, slowReplyBytes))
 		large <- err
 	}()
-	eventually(t, "the start of the reply", func() bool { return caller.Receiving(2) })
+	eventually(t, "the start of the reply", func() bool { return caller.Receiving(2) && caller.slowLinks.has(2) })
 	sent, replies := requests.Load(), caller.peer(2).replies.Load()
 	caller.peer(2).reopenStreams()
 	eventually(t, "acknowledgements during the reply", func() bool { return requests.Load() > sent+1 })
@@ -118,9 +118,6 @@ func TestSlowReply(t *testing.T) {
 	}
 	if caller.peer(2).replies.Load() != replies {
 		t.Error("the stream was replaced during the reply")
-	}
-	if !caller.slowLinks.has(2) {
-		t.Error("the reply does not count against its link")
 	}
 }
 
@@ -144,8 +141,8 @@ func TestCallsLeaveOneNarrowLink(t *testing.T) {
 	eventually(t, "a link", func() bool { return caller.routes.works(2, route.Direct) })
 	p, failedRelay := caller.peer(2), route.Route{Via: 3}
 	// move asks a connection on the relay to move, during a slow reply that ends only when the test says so.
-	move := func() (reply *arrival, moved *atomic.Bool) {
-		c, moved := &connection{arrival: &arrival{}}, new(atomic.Bool)
+	move := func() (reply *arrival, moved func() bool) {
+		c, done := &connection{arrival: &arrival{}}, new(atomic.Bool)
 		c.ctx, c.cancel = context.WithCancel(t.Context())
 		c.route, c.move = failedRelay, make(chan struct{}, 1)
 		c.arrival.grown.Store(true)
@@ -155,24 +152,27 @@ func TestCallsLeaveOneNarrowLink(t *testing.T) {
 			next := p.replace(c, methodCalls)
 			if next != nil {
 				next.close()
-				moved.Store(true)
+				done.Store(true)
 			}
 		}()
-		return c.arrival, moved
+		return c.arrival, func() bool {
+			signal(c.move) // as reroute does at each look
+			return done.Load()
+		}
 	}
 
 	caller.slowLinks.add(failedRelay.Via)
 	_, moved := move()
-	eventually(t, "a move during the reply", moved.Load)
+	eventually(t, "a move during the reply", moved)
 
 	caller.slowLinks.add(2)
 	reply, moved := move()
 	time.Sleep(200 * time.Millisecond) // a wrong move would take a few milliseconds
-	if moved.Load() {
+	if moved() {
 		t.Fatal("the calls moved during the reply, although the other link was slow too")
 	}
 	reply.finished()
-	eventually(t, "a move after the reply", moved.Load)
+	eventually(t, "a move after the reply", moved)
 }
 
 // The proxy goes on acknowledging, so TCP never ends the dead connection.
