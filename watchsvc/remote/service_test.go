@@ -198,22 +198,21 @@ func TestVotersThatReturnAreNoLossOfLeader(t *testing.T) {
 	w, source, spare := watchRemotely()
 	led := w.service.segments[0].Led
 	source.silent, spare.silent = true, true
-	outage := func() {
+	outage := func(length time.Duration) {
 		t.Helper()
 		source.down = true // there are two voters
-		w.run(2*pollIdle + 8*pollSlack)
+		w.run(length)
 		if led() {
 			t.Fatal("a region without a quorum counts as having a leader")
 		}
 		source.down = false
 		w.run(2 * pollRetry)
 	}
-	outage()
+	outage(2*pollIdle + 8*pollSlack)
 	if !led() {
 		t.Error("the voters are back, and the region still counts as having no leader")
 	}
-	w.run(2 * unreachableAfter)
-	outage()
+	outage(2 * unreachableAfter)
 	if led() {
 		t.Error("the voters' return hides that the region cannot be reached")
 	}

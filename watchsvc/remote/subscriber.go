@@ -46,6 +46,12 @@ type upstream struct {
 	filter     segmentFilter
 }
 
+func (up *upstream) fail(now time.Duration) {
+	if !up.failed {
+		up.failed, up.failedAt = true, now
+	}
+}
+
 // subscription polls one store for all the segments it feeds, with one request in flight. The
 // store keeps only caches between polls, so any replica can answer the next one (W1).
 type subscription struct {
@@ -157,7 +163,7 @@ func (s *Service) assign(now time.Duration) (next time.Duration) {
 			if up.store != 0 {
 				sub := s.subscriptionOf(up.store)
 				sub.segments = append(sub.segments, g)
-				s.noticeVoters(g)
+				s.noticeVoters(g, now)
 				if up.votersDown {
 					next = min(next, now+pollRetry)
 				}
@@ -247,9 +253,7 @@ func (s *Service) apply(g *segment, u *update, filter *watchsvc.Filter, now time
 // region's leader, unless too few of its voters are up to have one, or none can be reached (K15).
 func (s *Service) replaceFailed(g *segment, now time.Duration) {
 	up := &g.upstream
-	if !up.failed {
-		up.failed, up.failedAt = true, now
-	}
+	up.fail(now)
 	up.retryAt = now + pollRetry
 	switch {
 	case now-up.failedAt >= unreachableAfter || s.cfg.Mutants.FailedPollIsLeaderless:
@@ -276,9 +280,10 @@ func (g *segment) loseVoters() {
 
 // noticeVoters undoes loseVoters without waiting for a response. On narrow links, voters can seem down for a moment,
 // and the next response takes longer than a stream may be without a leader.
-func (s *Service) noticeVoters(g *segment) {
+func (s *Service) noticeVoters(g *segment, now time.Duration) {
 	if g.upstream.votersDown && s.quorumIsUp(g) {
 		g.upstream.votersDown = false
+		g.upstream.fail(now) // so that the next poll does not wait for an event
 		g.leaderless.Store(false)
 	}
 }
