@@ -80,7 +80,7 @@ func run() (err error) {
 	stopped, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	// The test has only seen that the port was free. Connections wait in the listener's queue until the cluster is ready.
-	listener, err := net.Listen("tcp", clientURL.Host)
+	listener, scheme, err := listen(clientURL)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func run() (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, discard(cluster)) }()
-	backends, err := addListeners(cluster, clientURL.Scheme)
+	backends, err := addListeners(cluster, scheme)
 	if err != nil {
 		return err
 	}
@@ -113,6 +113,16 @@ func run() (err error) {
 		err = errors.Join(err, n.CheckRunning())
 	}
 	return errors.Join(err, layout.Check(ctx))
+}
+
+// listen also returns the scheme with which the members take the forwarded connections.
+func listen(clientURL *url.URL) (_ net.Listener, scheme string, _ error) {
+	if clientURL.Scheme == "unix" {
+		listener, err := net.Listen("unix", clientURL.Host+clientURL.Path)
+		return listener, "http", err
+	}
+	listener, err := net.Listen("tcp", clientURL.Host)
+	return listener, clientURL.Scheme, err
 }
 
 // addListeners gives each member an address for the test's connections, which may use TLS where commands do not.
