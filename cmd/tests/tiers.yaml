@@ -204,12 +204,6 @@ release:
     run: make kubernetes ARGS='-kill -n 2000 -pods 30 load controllers'
     limit: 2h
     lane: programs
-  # This always builds its test from source, once.
-  - name: kubernetes-model
-    run: make kubernetes ARGS=linearizability
-    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
-    limit: 90m
-    lane: programs
   - name: migration
     needs: [kubernetes, patroni, program haproxy, program socat]
     run: make migration ARGS='-run . -mib 50 -settle 5s'
@@ -360,6 +354,12 @@ release:
   # Kubernetes' TestCompact allows a compaction only 100 ms.
   - name: kubernetes-storage
     run: make kubernetes ARGS=storage
+    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
+    limit: 90m
+    alone: true
+  # Its clients never pause, which starves the clusters of race-full. It always builds its test from source, once.
+  - name: kubernetes-model
+    run: make kubernetes ARGS=linearizability
     remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
     limit: 90m
     alone: true
