@@ -22,8 +22,8 @@ import (
 	"braid/cmd/tests/proc"
 )
 
-// KeyPair returns a self-signed certificate for 127.0.0.1 and its key, as PEM. etcd's SelfCert uses P-521, whose
-// handshakes are slow enough to time out on a busy machine.
+// KeyPair returns a self-signed certificate for 127.0.0.1 and localhost, and its key, as PEM. etcd's SelfCert uses
+// P-521, whose handshakes are slow enough to time out on a busy machine.
 func KeyPair(t *testing.T, organization, user string) (cert, key []byte) {
 	cert, key, err := newKeyPair(organization, user, nil)
 	Must(t, err)
@@ -36,6 +36,7 @@ func newKeyPair(organization, user string, others []net.IP) (cert, key []byte, e
 		return nil, nil, err
 	}
 	template := &x509.Certificate{NotAfter: time.Now().Add(24 * time.Hour), IPAddresses: append(others, net.IPv4(127, 0, 0, 1)), IsCA: true, BasicConstraintsValid: true}
+	template.DNSNames = []string{"localhost"}
 	template.Subject.Organization, template.Subject.CommonName = []string{organization}, user
 	cert, err = x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
 	if err != nil {

@@ -8,6 +8,8 @@ function connect(hosts) {
   if (CertFile) {
     const cert = fs.readFileSync(CertFile);
     options.credentials = { rootCertificate: cert, certChain: cert, privateKey: fs.readFileSync(KeyFile) };
+    // grpc-js would send the IP address as the TLS server name, which Node.js refuses.
+    options.hosts = options.hosts.map(url => url.replace('127.0.0.1', 'localhost'));
   }
   if (User) {
     options.auth = { username: User, password: Password };
