@@ -357,7 +357,7 @@ release:
     remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
     limit: 90m
     alone: true
-  # Its clients never pause, which starves the clusters of race-full. It always builds its test from source, once.
+  # Its clients never pause, so they can starve other steps. It always builds its test from source, once.
   - name: kubernetes-model
     run: make kubernetes ARGS=linearizability
     remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
