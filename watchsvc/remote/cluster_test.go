@@ -71,11 +71,20 @@ type store struct {
 	eventTime, busyUntil time.Duration
 }
 
-type fakeReplica struct{ regionpb.Position }
+type fakeReplica struct {
+	regionpb.Position
+	leaderless bool
+}
 
 func (r *fakeReplica) CompleteThrough() mvcc.Revision { return r.Revision }
 func (r *fakeReplica) Applied() regionpb.Position     { return r.Position }
-func (r *fakeReplica) Leader() (raftid.StoreID, bool) { return 1, false }
+
+func (r *fakeReplica) Leader() (raftid.StoreID, bool) {
+	if r.leaderless {
+		return 0, false
+	}
+	return 1, false
+}
 
 // newCluster returns three stores and one region, which the first two hold.
 func newCluster(cfg Config, windowBytes int) *cluster {

@@ -218,6 +218,22 @@ func TestVotersThatReturnAreNoLossOfLeader(t *testing.T) {
 	}
 }
 
+// No poll fails in an outage that is shorter than an idle poll, and the next one must still not wait for an event.
+func TestVotersThatReturnWithoutALeader(t *testing.T) {
+	w, source, spare := watchRemotely()
+	source.down, spare.down = true, true
+	w.run(idleStep + pollRetry)
+	if w.service.segments[0].Led() {
+		t.Fatal("a region without voters counts as having a leader")
+	}
+	source.replicas[0].leaderless, spare.replicas[0].leaderless = true, true
+	source.down, spare.down = false, false
+	w.run(pollUrgent + 3*pollRetry)
+	if w.service.segments[0].Led() {
+		t.Error("the voters' return hides that they have no leader")
+	}
+}
+
 func TestBriefLagKeepsSource(t *testing.T) {
 	w, source, spare := watchRemotely()
 	w.put('a')
