@@ -37,9 +37,10 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 	if testing.Short() || runtime.GOOS != "linux" {
 		t.Skip("runs clusters, and reads /proc")
 	}
+	// Each of Kubernetes' loads fills a cluster of its own, which takes most of a run's CPU time, so no run has two.
 	for _, loads := range []string{
-		"bare-put,quiet-watches,narrow-watches,wide-watches,bare-get", "kubernetes,kubernetes-pinned,kubernetes-large-pods",
-		"lease-revoke,lease-expire", "list",
+		"bare-put,quiet-watches,narrow-watches,wide-watches,bare-get", "kubernetes,lease-revoke", "kubernetes-pinned",
+		"kubernetes-large-pods", "lease-expire", "list",
 	} {
 		t.Run(loads, func(t *testing.T) {
 			t.Parallel()
