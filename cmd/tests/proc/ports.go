@@ -8,7 +8,8 @@ import (
 	"syscall"
 )
 
-const portMin, portCount = 12_000, 20_000
+// The main module's freeport takes the ports above these, and reserves them in another way.
+const portMin, portCount = 12_000, 10_000
 
 // A node does not listen on its ports all the time. This program therefore draws ports without
 // repetition, and keeps other test programs off the most recent ones by binding them for UDP.

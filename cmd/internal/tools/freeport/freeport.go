@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	lowest = 12_000
+	lowest = 22_000 // cmd/tests/proc draws lower ports, and does not see these reservations
 	end    = 32_000 // systems take from 32,768 or 49,152 on
 
 	blockPorts = 50
