@@ -61,8 +61,8 @@ RACE_TEST = GORACE="atexit_sleep_ms=0 $$GORACE" $(GO) test -race -vet=off -pgo=o
 race: ## the short tests with the race detector (RACE_PKGS, and RACE_SKIP for patterns to leave out)
 	$(RACE_TEST) -short -timeout 30m $(filter-out %/backup/repository $(RACE_SKIP),$(RACE_PKGS))
 
-race-full: ## the long ones too (RACE_PKGS)
-	$(RACE_TEST) -p 1 -timeout 60m $(RACE_PKGS)
+race-full: ## the long ones too (RACE_PKGS, RACE_SKIP)
+	$(RACE_TEST) -p 1 -timeout 60m $(filter-out $(RACE_SKIP),$(RACE_PKGS))
 
 # Fills the build cache for race, without linking.
 race-compile:

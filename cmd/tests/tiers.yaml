@@ -148,22 +148,6 @@ release:
     remarks: '^common: \d+ passed, \d+ failed, [1-9]\d* skipped'
     limit: 2h
     lane: waiting
-  - name: applications
-    needs: [program npm, micromamba the applications]
-    run: make applications
-    limit: 70m
-    lane: waiting
-  - name: tenants
-    needs: [root]
-    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/quotas ./suites/usage
-    skips: needs -(cost|keys)
-    limit: 1h
-    lane: waiting
-  - name: limits
-    needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 60m ./suites/limits -slow
-    limit: 70m
-    lane: waiting
   - name: leases
     needs: [root]
     run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/leases -long
@@ -239,20 +223,13 @@ release:
     limit: 3h
     lane: programs
 
-  # The simulation only needs CPU, so it has the lowest priority.
+  # The simulation and the models only need CPU, so they have the lowest priority.
   # The seeds are new each time, and half of them have harsh faults.
   - name: sim
     run: nice -n 19 cmd/dist/go test ./cmd/internal/testonly/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 10 -sim.fresh
     remarks: '\d+ seeds from \d+'
     limit: 2h
     lane: compute
-
-  # The main module. The tests of cmd/internal/server/node take 15 GiB with the race detector.
-  - name: race-full
-    run: make race-full
-    limit: 3h
-
-  # The models take 4 GiB, so they start only now.
   - name: model
     needs: [program spin, program gcc gcc libc6-dev]
     run: |
@@ -260,6 +237,26 @@ release:
       nice -n 19 make model
     limit: 2h
     lane: compute
+
+  # The main module, except for the packages of race-clusters
+  - name: race-full
+    run: make race-full RACE_SKIP='%/cmd/braid %/server/node'
+    limit: 2h
+
+  # These are not in a lane, so that the steps with short time limits below start when the lanes have nearly ended.
+  - name: applications
+    needs: [program npm, micromamba the applications]
+    run: make applications
+    limit: 70m
+  - name: tenants
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/quotas ./suites/usage
+    skips: needs -(cost|keys)
+    limit: 1h
+  - name: limits
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./suites/limits -slow
+    limit: 70m
 
   # The API and the stored data, also across releases
   - name: differential
@@ -318,6 +315,11 @@ release:
     limit: 30m
 
   # Steps that need the machine to themselves
+  # With the race detector, these clusters need both cores to keep their leaders, and 15 GiB of memory.
+  - name: race-clusters
+    run: make race-full RACE_PKGS='./cmd/braid ./cmd/internal/server/node'
+    limit: 90m
+    alone: true
   # A mount namespace that another step creates would keep a copy of this one's mounts, and so its devices busy.
   - name: power-cuts
     needs: [root, program strace, program mkfs.ext4 e2fsprogs]
