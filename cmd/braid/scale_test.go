@@ -40,7 +40,7 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 	// Each of Kubernetes' loads fills a cluster of its own, which takes most of a run's CPU time, so no run has two.
 	for _, loads := range []string{
 		"bare-put,quiet-watches,narrow-watches,wide-watches,bare-get", "kubernetes,lease-revoke", "kubernetes-pinned",
-		"kubernetes-large-pods", "lease-expire", "list",
+		"kubernetes-large-pods", "lease-revoke,lease-expire", "list",
 	} {
 		t.Run(loads, func(t *testing.T) {
 			t.Parallel()
