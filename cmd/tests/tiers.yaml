@@ -148,11 +148,6 @@ release:
     remarks: '^common: \d+ passed, \d+ failed, [1-9]\d* skipped'
     limit: 2h
     lane: waiting
-  - name: leases
-    needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/leases -long
-    limit: 30m
-    lane: waiting
   - name: etcd-clients
     needs: [namespaces]
     run: make etcd-clients
@@ -262,21 +257,9 @@ release:
   - name: differential
     run: go -C cmd/tests run ./suites/differential -n 20000 -out "$PWD/bin"
     limit: 1h
-  # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
-  # With empty caches, most of this step's time goes into building every release.
-  - name: membership
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/membership
-    limit: 25m
-  - name: recovery
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./suites/recovery
-    limit: 15m
   - name: generations
     needs: [root, program setpriv util-linux]
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/generations -all
-    limit: 30m
-  - name: locks
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/locks -rounds 5
-    remarks: '-seed \d+'
     limit: 30m
   - name: operator-day
     run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/operatorday
@@ -286,6 +269,22 @@ release:
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/process ./history ./suites/soak ./suites/differential ./suites/secrets
     skips: needs -power-cuts
     limit: 1h
+  - name: leases
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/leases -long
+    limit: 30m
+  # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
+  # With empty caches, most of this step's time goes into building every release.
+  - name: membership
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/membership
+    limit: 25m
+  - name: recovery
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./suites/recovery
+    limit: 15m
+  - name: locks
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/locks -rounds 5
+    remarks: '-seed \d+'
+    limit: 30m
   - name: cases
     needs: [namespaces]
     run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases
