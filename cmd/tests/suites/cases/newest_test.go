@@ -107,13 +107,22 @@ func quietClusterIsCurrent(s *store) {
 // progressWait is how long a progress request waits before it settles for a lower revision.
 const progressWait = 80 * time.Millisecond
 
+// eagerAfterEvent is how long an event can keep the polls of remote regions eager. After that, a progress request must
+// make them eager itself.
+const eagerAfterEvent = 4 * time.Second
+
 // progressCoversWrites requests progress right after a put to other keys has been acknowledged.
 func progressCoversWrites(s *store) {
-	for node := range s.Nodes {
-		ctx, cancel := context.WithCancel(bounds.Context(s.t))
-		w := s.watch(ctx, node)
-		w.create(&pb.WatchCreateRequest{Key: []byte("b/quiet"), RangeEnd: []byte("k/quiet")})
-		w.created()
+	ctx := tc.Within(s.t, time.Duration(len(s.Nodes))*bounds.Timeout)
+	watches := make([]*watching, len(s.Nodes))
+	for node := range watches {
+		watches[node] = s.watch(ctx, node)
+		watches[node].create(&pb.WatchCreateRequest{Key: []byte("c"), RangeEnd: []byte("j")})
+		watches[node].created()
+	}
+	s.awaitStart("c", watches...)
+	time.Sleep(eagerAfterEvent)
+	for node, w := range watches {
 		inTime := 0
 		for round := 0; inTime < 10; round++ {
 			writer := (node + 1 + round%(len(s.Nodes)-1)) % len(s.Nodes)
@@ -129,7 +138,6 @@ func progressCoversWrites(s *store) {
 				s.t.Errorf("%s: progress at revision %d after the put of %d", s.Nodes[node].Name, got, rev)
 			}
 		}
-		cancel()
 	}
 }
 
@@ -146,8 +154,10 @@ func readsWithoutQuorums(s *store, large *largecluster.Layout) {
 	key := []byte(threeKeys[intact])
 	s.expectFaults()
 	w := s.watch(bounds.Context(s.t), reader)
-	w.create(&pb.WatchCreateRequest{Key: []byte(threeKeys[intact] + "/quiet")})
+	quiet := threeKeys[intact] + "/quiet"
+	w.create(&pb.WatchCreateRequest{Key: []byte(quiet)})
 	w.created()
+	s.awaitStart(quiet, w)
 
 	for _, n := range first {
 		tc.Must(s.t, n.Kill())

@@ -105,14 +105,10 @@ func progressNeverPasses(s *store) {
 	t := s.t
 	puts := scaled(1500, 10_000)
 	ctx := tc.Within(t, 5*time.Minute)
-	// A watch that has not reached its start may ignore progress requests. An event shows that it has.
 	quiet := s.watch(ctx, 1)
 	quiet.create(&pb.WatchCreateRequest{Key: []byte("y"), RangeEnd: []byte("z")})
 	quiet.created()
-	base := s.put("y", "")
-	if r := quiet.next(); len(r.Events) != 1 || r.Events[0].Kv.ModRevision != base {
-		t.Fatalf("got %v, want the event at %d", r, base)
-	}
+	base := s.awaitStart("y", quiet)
 	busy := s.watch(ctx, 0)
 	busy.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z"), StartRevision: base + 1})
 	busy.created()

@@ -300,6 +300,19 @@ func (w *watching) created() *pb.WatchResponse {
 	return r
 }
 
+// awaitStart puts a watched key, takes its event from each watch and returns its revision. A watch that has not reached
+// its start may ignore progress requests, and an event shows that it has.
+func (s *store) awaitStart(key string, watches ...*watching) int64 {
+	s.t.Helper()
+	rev := s.put(key, "")
+	for _, w := range watches {
+		if r := w.next(); len(r.Events) != 1 || r.Events[0].Kv.ModRevision != rev {
+			s.t.Fatalf("got %v, want the event at %d", r, rev)
+		}
+	}
+	return rev
+}
+
 func event(e *mvccpb.Event) string {
 	return fmt.Sprintf("%s %s@%d", e.Type, e.Kv.Key, e.Kv.ModRevision)
 }
