@@ -53,6 +53,7 @@ initial-cluster-token: my-cluster
 #hold-cluster-version: false
 # May lose writes; see lost-quorum.md.
 #force-new-cluster: false
+#supersede-running-cluster: false
 # For a member that has moved; see grow.md.
 #admit-member:
 
