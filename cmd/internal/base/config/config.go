@@ -88,6 +88,8 @@ type Config struct {
 	HoldClusterVersion bool
 	// ForceNewCluster removes all other members at start (U1).
 	ForceNewCluster bool
+	// SupersedeRunning lets a recovered member start although the old cluster has a leader.
+	SupersedeRunning bool
 	// AdmitMembers each admit one start of a member that no other member can dial. That member logs the value.
 	AdmitMembers []string
 
@@ -176,6 +178,8 @@ type Config struct {
 
 	// RegionReplicasGiven says that RegionReplicas is the user's choice, and not the default.
 	RegionReplicasGiven bool
+	// Misread describes the settings that may not be in force as they were meant. See CheckUnderstood.
+	Misread []string
 	// Inert holds the flags that were given but mean nothing here, by name.
 	Inert map[string]string
 }
