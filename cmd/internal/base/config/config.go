@@ -175,6 +175,7 @@ type Config struct {
 	logDropped *atomic.Uint64              // set by BuildLogger
 	generated  struct{ client, peer bool } // the certificates that Prepare made
 	clientCAs  *trust.UsedCAs              // set by Prepare
+	tlsFiles   *trust.Files                // set by Prepare
 
 	// RegionReplicasGiven says that RegionReplicas is the user's choice, and not the default.
 	RegionReplicasGiven bool
