@@ -11,6 +11,7 @@ var all = flag.Bool("all", false, "run the whole table")
 const (
 	superseded    = `superseded by an offline recovery.*aside and keep it.*--join.*member add.*a mistake.*move their directories aside.*replace`
 	emptyBeside   = `refusing to serve an empty cluster: move this data directory aside.*restore the same backup.*keep that node's data directory`
+	displaced     = `refusing to serve a new cluster at the peer URL of member.*move this data directory aside.*store replace.*--join.*braid recover`
 	notRestored   = `was not restored, and this member was: keep every data directory`
 	outvoted      = `2 of 3 members refuse this node.*keep every data directory`
 	wiped         = `has already been bootstrapped.*member remove`
@@ -41,6 +42,14 @@ var short = []row{
 	}},
 	{"forced beside running members", [3]directory{forced, current, current}, []step{
 		start(2, 3), start(1), exit(superseded, 2, 3), serve(latest, 1),
+	}},
+	{"empty and alone at a member's URL", [3]directory{empty, current, current}, []step{
+		start(2, 3), listOnlyItself(1), launch(1), exit(displaced, 1), serve(latest, 2, 3),
+		stop(2, 3), launch(1), neverServe(displaced, 1),
+		start(2, 3), replace(recovered, 1), start(1), say(rival, 1), serve(absent, 1), serve(latest, 2, 3),
+	}},
+	{"empty and alone behind a wrong name", [3]directory{current, current, current}, []step{
+		listOnlyItself(4), start(4), point(1, 4), start(2, 3), say(rival, 4), serve(absent, 4), stop(4), start(4),
 	}},
 	{"restored, then empty ones", [3]directory{restored, empty, empty}, []step{
 		launch(1), listening(1), launch(2, 3), neverServe(emptyBeside, 2, 3),

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"braid/cmd/internal/base/disk/dirhandle"
 	"braid/pd/pdpb"
@@ -57,10 +58,20 @@ type Identity struct {
 	RemovedNames map[raftid.StoreID]string `json:"removedNames,omitempty"`
 	// Outdated is set once the cluster is known to have seen a newer directory of this member.
 	Outdated bool `json:"outdated,omitempty"`
+	// Founded is when the directory began an empty cluster of one. Release 0.9 drops it, and Displaced.
+	Founded time.Time `json:"founded,omitzero"`
+	// Displaced is the member of another cluster at whose URL it did so, if that is known (N10). Outdated is set too.
+	Displaced ForeignMember `json:"displaced,omitzero"`
 	// Forced is set if the latest start had --force-new-cluster.
 	Forced bool `json:"forced,omitempty"`
 	// WasSingleGroup is set in a cluster recovered from a converted one, whose flags may still say --single-group.
 	WasSingleGroup bool `json:"wasSingleGroup,omitempty"`
+}
+
+// ForeignMember names a member of another cluster.
+type ForeignMember struct {
+	ClusterID uint64         `json:"clusterID"`
+	StoreID   raftid.StoreID `json:"storeID"`
 }
 
 // Converted reports whether the cluster is known to have changed from single-group to multi-group mode (V3).

@@ -71,6 +71,8 @@ func CheckSelf(id *datadir.Identity) error {
 	switch {
 	case id.Table != nil && id.Table.IsRemoved(id.StoreID):
 		return ErrRemoved
+	case id.Displaced != datadir.ForeignMember{}:
+		return displacedError(id.Displaced)
 	case id.Outdated:
 		return &LostDataError{Member: id.StoreID, OldCopy: !id.Joining, Restored: IsRestored(id)}
 	}

@@ -183,7 +183,10 @@ func (a *Agent) meetCaller(ctx context.Context, to raftid.StoreID, s *admissionp
 	switch {
 	case !admission.SameCluster(&a.cfg.Identity, s):
 		a.noteRival(rivalKey{store: raftid.StoreID(s.StoreId)}, to, s)
-		return nil // the handshake reports the difference
+		call := admission.ForeignCall{Status: s, To: to, Address: transport.DialedAddress(ctx), At: time.Now()}
+		return a.update(func(id datadir.Identity) datadir.Identity { // the handshake reports the difference
+			return admission.MeetForeignCaller(id, a.cfg.PeerURLs, call)
+		})
 	case to != a.self:
 		s.RecipientRun = nil // it describes the previous member at this address
 		return a.meet(s, false)

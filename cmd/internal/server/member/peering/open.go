@@ -129,10 +129,14 @@ func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadi
 }
 
 func (s *Startup) founder(c datadir.InitialCluster, previous datadir.Identity) datadir.Identity {
-	return datadir.Identity{
+	id := datadir.Identity{
 		Format: pdpb.LevelMin, ClusterID: c.ID, StoreID: c.Self, Name: s.Flags.Name,
 		Mode: s.Mode.String(), Starts: previous.Starts, Joining: true, Founders: c.Founders,
 	}
+	if len(c.Founders) == 1 && !datadir.BeganWithData(s.terms(id.Mode)) {
+		id.Founded = time.Now()
+	}
+	return id
 }
 
 const neverMemberHint = "; if this node never was a member of a cluster, move the directory aside"
