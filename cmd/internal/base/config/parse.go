@@ -43,7 +43,7 @@ type Parsed struct {
 // Parse reads the command line (without the program's name) and the environment ("K=V" strings).
 // A flag wins over its environment variable, which wins over the default; combine decides about a
 // repeated flag. With --config-file or ETCD_CONFIG_FILE all other flags and variables are
-// ignored, as in etcd, but see refuseIgnoredJoin.
+// ignored, as in etcd, but see CheckUnderstood.
 func Parse(args, environ []string) (*Parsed, error) {
 	if len(args) == 1 && args[0] == "-v" { // beside other flags it is etcd's log verbosity, which is ignored
 		return &Parsed{Version: true}, nil
@@ -73,7 +73,7 @@ func Parse(args, environ []string) (*Parsed, error) {
 	c := &Config{}
 	if file != "" {
 		p.File = file
-		err = cmp.Or(p.readFile(c, file), refuseIgnoredJoin(c, file, cmp.Or(given["join"], env["ETCD_JOIN"])))
+		err = p.readFile(c, file)
 	} else {
 		err = cmp.Or(p.readFlags(c, given, line.order, env), p.refuseConfig(given))
 	}
@@ -84,6 +84,10 @@ func Parse(args, environ []string) (*Parsed, error) {
 		return nil, err
 	}
 	c.Fill()
+	if file != "" {
+		p.noteIgnored(c, given, env)
+	}
+	p.noteStrayCharacters(c)
 	_, c.RegionReplicasGiven = p.given["region-replicas"]
 	if err := p.checkRetypedDir(c); err != nil {
 		return nil, err
@@ -109,14 +113,6 @@ func (p *Parsed) refuseConfig(flags map[string]string) error {
 		return fmt.Errorf("ETCD_CONFIG=%s would be ignored; did you mean ETCD_CONFIG_FILE? Otherwise unset it, or give --data-dir", v)
 	}
 	return nil
-}
-
-// refuseIgnoredJoin keeps a node that was meant to join from founding an empty cluster.
-func refuseIgnoredJoin(c *Config, file, join string) error {
-	if join == "" || c.Join.Enabled() {
-		return nil
-	}
-	return &UsageError{fmt.Sprintf("--join or ETCD_JOIN would be ignored, like all flags and variables beside a configuration file; put join and its credentials in %s", file)}
 }
 
 // IsNodeCommandLine reports whether args are well-formed flags of a node. It reads no file.

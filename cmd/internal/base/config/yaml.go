@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"slices"
@@ -42,6 +43,11 @@ var irregularKeys = map[string]*Flag{
 		value: text(func(c *Config) *string { return &c.Discovery.AuthToken })},
 }
 
+// unusedEtcdKeys are the keys of etcd's file that have no flag and no effect.
+var unusedEtcdKeys = []string{
+	"grpc-additional-server-options", "discovery-config.client.max-request-bytes", "discovery-config.client.max-recv-bytes",
+}
+
 // readYAML applies a configuration file. As in etcd, keys are case-insensitive, the last of repeated keys counts,
 // durations may be nanoseconds, and a file that sets only listen-client-urls still advertises the default.
 // Unlike in etcd, strings are read as written.
@@ -56,6 +62,9 @@ func (p *Parsed) readYAML(c *Config, text []byte) error {
 	if err := yaml.UnmarshalStrict(text, new(any)); err != nil {
 		p.warn("configuration file repeats a key; using its last value", zap.Error(err))
 	}
+	if hasSecondDocument(text) {
+		p.misread(c, "the configuration file goes on after a line with ---, and the rest is ignored")
+	}
 	top := file.mapping
 	if len(top) == 0 {
 		p.warn("configuration file is empty; using the default for every flag")
@@ -67,6 +76,21 @@ func (p *Parsed) readYAML(c *Config, text []byte) error {
 		return Lookup("advertise-client-urls").apply(c, defaultClientURL)
 	}
 	return nil
+}
+
+// hasSecondDocument reports whether anything but empty documents follows the first one.
+func hasSecondDocument(text []byte) bool {
+	documents := yaml.NewDecoder(bytes.NewReader(text))
+	for first := true; ; first = false {
+		var v yamlValue
+		err := documents.Decode(&v)
+		if errors.Is(err, io.EOF) {
+			return false
+		}
+		if err != nil || !first && !v.null() {
+			return true
+		}
+	}
 }
 
 // explainSyntax adds the usual leftovers of pasting to a parse error; the parser does not name them.
@@ -108,10 +132,13 @@ func (p *Parsed) readKey(c *Config, key, flag string, v yamlValue) error {
 	f := cmp.Or(irregularKeys[key], Lookup(flag))
 	if f == nil || flag == "config-file" || flag == "version" {
 		msg := "unknown key in the configuration file is ignored"
-		if near := Nearest(flag); near != "" {
+		if near := Nearest(flag); near != "" && near != flag {
 			msg += "; did you mean " + near + "?"
 		}
 		p.warn(msg, zap.String("key", key))
+		if !v.null() && !slices.Contains(unusedEtcdKeys, key) {
+			c.Misread = append(c.Misread, fmt.Sprintf("%q: %s", Redact(key), msg))
+		}
 		return nil
 	}
 	s, err := v.argument(f)

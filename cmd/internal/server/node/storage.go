@@ -18,6 +18,7 @@ import (
 	"braid/cmd/internal/base/disk/diskspace"
 	"braid/cmd/internal/base/disk/diskwatch"
 	"braid/cmd/internal/corruption/repair"
+	"braid/cmd/internal/recovery"
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/peering"
 	"braid/cmd/internal/server/store"
@@ -30,6 +31,10 @@ const firstSegmentBytes = 1 << 20
 
 // openDataDir locks and prepares the data directory, and finds out which member this node is.
 func (n *Node) openDataDir(ctx context.Context, ports *ports) (*peering.Startup, error) {
+	n.registry.MustRegister(n.cfg.MisreadMetric())
+	if err := checkFounding(n.cfg); err != nil {
+		return nil, err
+	}
 	lock, err := datadir.Lock(n.cfg.DataDir)
 	if err != nil {
 		return nil, err
@@ -54,6 +59,18 @@ func (n *Node) openDataDir(ctx context.Context, ports *ports) (*peering.Startup,
 		return nil, fmt.Errorf("cannot remove unfinished snapshots: %w", err)
 	}
 	return startup, nil
+}
+
+// checkFounding precedes the creation of the data directory, whose name may be the mistake.
+func checkFounding(cfg *config.Config) error {
+	misread := cfg.CheckUnderstood()
+	if misread == nil || !cfg.NewCluster() || mayListMembers(cfg.DataDir) {
+		return nil
+	}
+	if recovering, err := recovery.Committed(cfg.DataDir); recovering || err != nil {
+		return err
+	}
+	return misread
 }
 
 // openFolder returns a handle of a folder of the data directory, which it creates if necessary.

@@ -125,8 +125,7 @@ func (r *run) runStandbys(source *proc.Node, u users, traces *traces) {
 		"--discovery-proxy=http://u:"+r.marker("discovery-proxy")+"@127.0.0.1:1", "--discovery-password="+r.marker("discovery-password"))...)
 	n.Env = []string{"ETCD_STANDBY_USER=u:" + r.marker("a shadowed variable"), "ETCD_ROOT_PASSWORD=" + r.marker("an unknown variable")}
 	standby("--standby-user=standby-password-file", "--standby-password-file="+r.file(u.passwords["standby-password-file"]))
-	r.fromFile(standby(), fmt.Sprintf("standby-user: u:%s\nstandby-user: %s\nstandby-pasword: %s\n",
-		r.marker("a repeated key"), u.pair("standby-user"), r.marker("an unknown key")))
+	r.fromFile(standby(), fmt.Sprintf("standby-user: u:%s\nstandby-user: %s\n", r.marker("a repeated key"), u.pair("standby-user")))
 
 	// Nothing uses the user info of a URL, but a pasted one may have it.
 	n = standby()
@@ -279,6 +278,8 @@ func (r *run) runMistakes() {
 	server(nil, "--standby-usr=root:"+r.marker("a misspelled flag"))
 	server(nil, "--standby-user=root:"+r.marker("standby-user"))
 	server(nil, "--discovery=http://"+closed+"/"+r.marker("discovery"))
+	server(nil, "--config-file="+r.file(fmt.Sprintf("listen-client-urls: %s\nlisten-peer-urls: %s\nstandby-pasword: %s", client, peer, r.marker("an unknown key"))),
+		"--standby-user=root:"+r.marker("an ignored flag"))
 	server(nil, "--config-file="+r.file("standby-user: *"+r.marker("a YAML alias")))
 	server(nil, "--config-file="+r.file("standby-user: {root: "+r.marker("a YAML mapping")+"}"))
 	server(nil, "--config-file="+r.file("standby-of: ftp://u:"+r.marker("standby-of")+"@"+closed))
