@@ -227,6 +227,7 @@ func findingCases() []findingCase {
 		{"no inodes", "warning disk-nearly-full@n2", func(s fixture) { s.node(2).Disk.Filling, s.node(2).Disk.LacksInodes = true, true }},
 		{"old operator", "warning operator-stuck[2]", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600})},
 		{"finished operator", "healthy", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600, Result: "done"})},
+		{"misread settings", "warning misread-settings@n2", func(s fixture) { s.node(2).Values = map[string]float64{"braid_config_misread_settings": 1} }},
 		{"misread retention", "warning compaction-retention@n2", func(s fixture) { s.node(2).Storage.RetentionWarning = "read as hours" }},
 		{"waiting writes", "warning overloaded", func(s fixture) { s.node(2).Overload = &pb.Overload{Waiting: 9, WaitSeconds: 1} }},
 		{"rival", "critical two-generations", func(s fixture) { s.node(2).Rivals = []*pb.Rival{{Node: "http://old", Generation: "1"}} }},

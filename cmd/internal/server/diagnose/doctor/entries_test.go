@@ -201,6 +201,10 @@ var sections = []section{
 			humanize.Comma(historyRevisions), historyPerKey, period(compactionAge)),
 		action: "Run the suggested `etcdctl compact`, and set up [compaction](configuration.md#compaction).",
 	}, {
+		code:    "misread-settings",
+		meaning: "A member has [ignored a setting](configuration.md), or uses a value with a stray character. Its log names them.",
+		action:  "Correct the configuration so that it names the data directory in use, and restart the member.",
+	}, {
 		code:    "compaction-retention",
 		meaning: "A member's `--auto-compaction-retention` was probably meant for the other `--auto-compaction-mode`, so it almost never compacts.",
 		action:  "[Correct the flags](configuration.md#compaction), and restart the member.",
