@@ -81,20 +81,40 @@ func TestSnapshotOfDeletedDataDirectory(t *testing.T) {
 	}
 }
 
-func TestRenamedWALDirectory(t *testing.T) {
+func TestDisplacedFolders(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	c := newCluster(t, 1)
-	c.start(c.nodes...)
-	n := c.nodes[0]
-	dir := filepath.Join(n.cfg.DataDir, "wal")
-	moved := dir + ".moved"
-	c.noError(os.Rename(dir, moved))
-	n.put("k", "v")
-	n.awaitProbe("/readyz", http.StatusOK, "")
-	c.noError(os.Rename(moved, dir))
-	c.restart(n)
-	if got := n.get("k"); got != "v" {
-		t.Errorf("got %q after the restart", got)
+	for name, tt := range map[string]struct {
+		folder string
+		walDir bool
+	}{"wal": {"wal", false}, "link": {"wal", true}, "state": {"state", false}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 1)
+			n := c.nodes[0]
+			if tt.walDir {
+				n.cfg.WALDir = t.TempDir()
+			}
+			c.start(n)
+			whole := n.cfg.DataDir + ".moved"
+			c.noError(os.Rename(n.cfg.DataDir, whole))
+			n.put("k", "v")
+			c.noError(os.Rename(whole, n.cfg.DataDir))
+
+			dir := filepath.Join(n.cfg.DataDir, tt.folder)
+			c.noError(os.Rename(dir, dir+".moved"))
+			if tt.folder == "wal" && n.acknowledgesPut() {
+				t.Fatal("a write was acknowledged that the next start would not find")
+			}
+			n.awaitProbe("/readyz", http.StatusServiceUnavailable, "was deleted while in use")
+			c.noError(os.Rename(dir+".moved", dir))
+			c.noError(n.conn.Close())
+			t.Logf("stopping: %v", n.n.Stop(within(t))) // its log has halted
+			n.n = nil
+			c.start(n)
+			if got := n.get("k"); got != "v" {
+				t.Errorf("got %q after the restart", got)
+			}
+		})
 	}
 }

@@ -99,7 +99,7 @@ func (n *Node) startServices() error {
 	n.survey.Start()
 	for _, run := range []func(context.Context){
 		n.clock, n.logLeaders, n.oracle.Run, n.membership.Run, n.peering.Run, n.sources.Run, n.store.Run, n.repair.Run, n.zones.Run, n.recovery.Run,
-		n.standby.Run, n.searchDeleted,
+		n.standby.Run,
 	} {
 		n.tasks.Go(run)
 	}

@@ -17,6 +17,7 @@ import (
 	"braid/cmd/internal/base/disk/dirhandle"
 	"braid/cmd/internal/base/disk/diskspace"
 	"braid/cmd/internal/base/disk/diskwatch"
+	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/corruption/repair"
 	"braid/cmd/internal/recovery"
 	"braid/cmd/internal/server/member/admission"
@@ -40,10 +41,11 @@ func (n *Node) openDataDir(ctx context.Context, ports *ports) (*peering.Startup,
 		return nil, err
 	}
 	n.onClose(func(context.Context) error { return lock.Close() })
-	n.dataDir, err = n.openFolder("")
+	n.dataDir, err = dirhandle.Open(n.cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
+	n.onClose(func(context.Context) error { return n.dataDir.Close() })
 	if n.tuning.onBound != nil {
 		n.tuning.onBound()
 	}
@@ -74,13 +76,12 @@ func checkFounding(cfg *config.Config) error {
 }
 
 // openFolder returns a handle of a folder of the data directory, which it creates if necessary.
-func (n *Node) openFolder(name string) (*dirhandle.Dir, error) {
-	path := filepath.Join(n.cfg.DataDir, name)
-	err := wal.OS.MkdirAll(path)
+func (n *Node) openFolder(name string) (*dirhandle.Folder, error) {
+	err := wal.OS.MkdirAll(filepath.Join(n.cfg.DataDir, name))
 	if err != nil {
 		return nil, err
 	}
-	dir, err := dirhandle.Open(path)
+	dir, err := n.dataDir.OpenFolder(name)
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +143,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("cannot open the state engine: %w", err)
 	}
-	n.repair.Store.Pin(stateDir)
+	n.repair.Store.Pin(stateDir.Dir)
 	eng, err := engine.Open(engine.Options{
 		Dir: stateDir.Path(), Logger: n.log,
 		MemTableBytes: min(n.memTableBytes(), n.space.UnflushedBytesMax()), Space: n.space.Data,
@@ -165,14 +166,13 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 		zap.Duration("wal-took", walTook))
 	n.disk = diskwatch.New(n.cfg.ElectionTimeout(), n.log,
 		diskwatch.Source{Name: "wal", Wait: log.DiskWait, Gone: log.Gone}, diskwatch.Source{Name: "engine", Wait: eng.DiskWait})
-	return nil
-}
-
-// searchDeleted halts the log once a file is missing without which the next start would fail.
-func (n *Node) searchDeleted(ctx context.Context) {
+	// The log halts once a file is missing without which the next start would fail.
 	identity := func() (string, error) { return datadir.FindMissingIdentity(n.dataDir) }
-	finders := []func() (string, error){n.wal.FindMissing, n.engine.Needed.FindMissing, identity}
-	diskwatch.Search{Finders: finders, Found: n.wal.SetGone, Logger: n.log}.Run(ctx)
+	finders := []func() (string, error){log.FindMissing, eng.Needed.FindMissing, stateDir.FindMissing, identity}
+	search := task.NewGroup()
+	n.onClose(func(context.Context) error { search.Close(); return nil })
+	search.Go(diskwatch.Search{Finders: finders, Found: log.SetGone, Logger: n.log}.Run)
+	return nil
 }
 
 func (n *Node) repairConfig() repair.Config {

@@ -8,7 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // Dir is an open directory. Its methods take, and its errors name, paths that begin with the one given to Open.
@@ -92,10 +93,18 @@ func (d *Dir) Rename(from, to string) error {
 // Sync makes the names in the directory durable.
 func (d *Dir) Sync() error { return d.self.Sync() }
 
-func (d *Dir) statInode(path string) (uint64, error) {
-	info, err := d.Stat(path)
+// Inode returns the number of the file that has a path.
+func (d *Dir) Inode(path string) (uint64, error) {
+	id, err := d.identify(path)
+	return id.inode, err
+}
+
+// statID is identify without statx. Unlike os.Root, it follows links that leave the directory.
+func (d *Dir) statID(path string) (fileID, error) {
+	var st unix.Stat_t
+	err := unix.Fstatat(int(d.self.Fd()), d.relative(path), &st, 0)
 	if err != nil {
-		return 0, err
+		return fileID{}, &fs.PathError{Op: "stat", Path: path, Err: err}
 	}
-	return info.Sys().(*syscall.Stat_t).Ino, nil
+	return fileID{uint64(st.Dev), st.Ino}, nil
 }

@@ -2,5 +2,4 @@
 
 package dirhandle
 
-// Inode returns the number of the file that has a path.
-func (d *Dir) Inode(path string) (uint64, error) { return d.statInode(path) }
+func (d *Dir) identify(path string) (fileID, error) { return d.statID(path) }
