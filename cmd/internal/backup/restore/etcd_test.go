@@ -104,7 +104,9 @@ func checkImport(t *testing.T, im *Import, want *pb.RangeResponse, bump int64) *
 	t.Helper()
 	before := tree(t, im.Dir.Member())
 	check(t, im.Run(t.Context()))
-	if !maps.Equal(before, tree(t, im.Dir.Member())) {
+	after := tree(t, im.Dir.Member())
+	delete(after, filepath.Join(im.Dir.Member(), "imported-by-braid"))
+	if !maps.Equal(before, after) {
 		t.Error("the import changed etcd's files")
 	}
 	return checkFixture(t, im.Dir.Data, want, bump)
