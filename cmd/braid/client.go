@@ -151,12 +151,9 @@ func (f *clientFlags) credentials(log *zap.Logger) (credentials.TransportCredent
 }
 
 func (f *clientFlags) tlsConfig() (*tls.Config, error) {
-	tc, err := f.tls.ClientConfig()
-	if err != nil {
-		return nil, err
-	}
-	tc.InsecureSkipVerify = f.insecureSkipVerify
-	return tc, trust.CheckRoots(tc, f.tls.TrustedCAFile)
+	info := f.tls
+	info.InsecureSkipVerify = f.insecureSkipVerify
+	return trust.ClientConfig(info)
 }
 
 // identify takes name and password apart by etcdctl's rules: a password of its own leaves the name whole, and without

@@ -168,7 +168,7 @@ func newTransport(o S3Options) (http.RoundTripper, error) {
 			return nil, fmt.Errorf("failed to read the S3 CA bundle: %w", err)
 		}
 		t.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
-		if !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
+		if !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(trust.PlainPEM(pem)) {
 			return nil, fmt.Errorf("the S3 CA bundle %s has no PEM certificate", file)
 		}
 		next = trust.Transport(t, file, nil)

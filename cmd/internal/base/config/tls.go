@@ -23,7 +23,7 @@ const validityYearsMax = 292
 // versions, and has refused connections logged. The logger is handed on through Log. It is called once, after Validate and before the
 // node is started; a configuration without TLS needs it for the log lines only.
 func (c *Config) Prepare(lg *zap.Logger) error {
-	c.log, c.clientCAs = lg, &trust.UsedCAs{}
+	c.log, c.clientCAs, c.tlsFiles = lg, &trust.UsedCAs{}, trust.NewFiles(lg)
 	c.generated.client = c.ClientAutoTLS && c.ClientTLS.Empty()
 	c.generated.peer = c.PeerAutoTLS && c.PeerTLS.Empty()
 	if err := c.prepare(lg, &c.ClientTLS, c.ClientAutoTLS, "client", slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs)); err != nil {
@@ -96,10 +96,13 @@ func logRejected(lg *zap.Logger, msg string) func(*tls.Conn, error) {
 // ServerTLS returns a listener's configuration for c.ClientTLS or c.PeerTLS.
 func (c *Config) ServerTLS(info *transport.TLSInfo) (*tls.Config, error) {
 	if info == &c.ClientTLS {
-		return trust.ServerConfig(info, c.clientCAs)
+		return c.tlsFiles.ListenForClients(*info, c.clientCAs)
 	}
-	return trust.ServerConfig(info, nil)
+	return c.tlsFiles.ListenForPeers(*info)
 }
+
+// TLSFiles returns the files of the node's listeners, and of its connections to peers. It is nil before Prepare.
+func (c *Config) TLSFiles() *trust.Files { return c.tlsFiles }
 
 // VerifiedFiles returns the files whose expiry would break a connection. dialsTLS says whether a peer has an https URL.
 // It assumes that the peers have this member's TLS flags.
@@ -120,8 +123,8 @@ func (c *Config) VerifiedFiles(dialsTLS bool) (files []trust.File) {
 	}
 	servesPeers := slices.ContainsFunc(c.ListenPeerURLs, Secure)
 	authenticates := dialsTLS && (peer.ClientCertAuth || peer.TrustedCAFile != "")
-	add(servesPeers || authenticates && peer.ClientCertFile == "", trust.File{Flag: "peer-cert-file", Path: peer.CertFile, Counterpart: peer.TrustedCAFile})
-	add(authenticates, trust.File{Flag: "peer-client-cert-file", Path: peer.ClientCertFile, Counterpart: peer.TrustedCAFile})
-	add(servesPeers || dialsTLS, trust.File{Flag: "peer-trusted-ca-file", Path: peer.TrustedCAFile, CAs: true, Counterpart: peer.CertFile})
+	add(servesPeers || authenticates && peer.ClientCertFile == "", trust.File{Flag: "peer-cert-file", Peer: true, Path: peer.CertFile, Counterpart: peer.TrustedCAFile})
+	add(authenticates, trust.File{Flag: "peer-client-cert-file", Peer: true, Path: peer.ClientCertFile, Counterpart: peer.TrustedCAFile})
+	add(servesPeers || dialsTLS, trust.File{Flag: "peer-trusted-ca-file", Peer: true, Path: peer.TrustedCAFile, CAs: true, Counterpart: peer.CertFile})
 	return files
 }

@@ -3,9 +3,6 @@ package trust
 import (
 	"bytes"
 	"crypto/x509"
-	"encoding/pem"
-	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -39,6 +36,7 @@ const GeneratedFlag = "auto-tls"
 type File struct {
 	Flag, Path string
 	CAs        bool
+	Peer       bool // it is for the connections between members
 	// Counterpart, if known, is the list of CAs that verifies a chain, or a chain that a list of CAs must verify.
 	Counterpart string
 	// Used, if set, knows the CAs of a list that clients depend on.
@@ -48,13 +46,14 @@ type File struct {
 // Certificates reads a node's certificate files on each use, as its handshakes do. It is a Prometheus collector.
 type Certificates struct {
 	Files  func() []File
+	Loaded *Files // knows what handshakes use while a file is unusable; optional
 	Logger *zap.Logger
 }
 
 // Read leaves out the files that it cannot read, and logs them.
 func (c Certificates) Read() (list []Certificate) {
 	for _, f := range c.Files() {
-		cert, err := f.deciding()
+		cert, err := f.deciding(c.Loaded)
 		if err != nil {
 			c.Logger.Warn("failed to check the expiry of a certificate", zap.String("path", f.Path), zap.Error(err))
 			continue
@@ -65,14 +64,14 @@ func (c Certificates) Read() (list []Certificate) {
 }
 
 // deciding returns the certificate with which a file expires.
-func (f File) deciding() (*x509.Certificate, error) {
-	own, err := readCertificates(f.Path)
+func (f File) deciding(loaded *Files) (*x509.Certificate, error) {
+	own, err := loaded.inUse(f.Path, f.CAs)
 	if err != nil {
 		return nil, err
 	}
 	var other []*x509.Certificate
 	if f.Counterpart != "" {
-		other, err = readCertificates(f.Counterpart)
+		other, err = loaded.inUse(f.Counterpart, !f.CAs)
 		if err != nil {
 			return nil, err
 		}
@@ -131,27 +130,6 @@ func issued(ca, cert *x509.Certificate) bool {
 }
 
 func byExpiry(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
-
-func readCertificates(path string) (list []*x509.Certificate, err error) {
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != "CERTIFICATE" { // the file may hold the key too
-			continue
-		}
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, cert)
-	}
-	if len(list) == 0 {
-		return nil, fmt.Errorf("%s holds no certificate in PEM format", path)
-	}
-	return list, nil
-}
 
 var (
 	descExpiry   = prometheus.NewDesc("braid_certificate_expiry_timestamp_seconds", "When the certificate in a flag's file expires.", []string{"flag"}, nil)

@@ -48,7 +48,7 @@ func parseCertificates(content []byte) (list []*x509.Certificate, err error) {
 		return nil, err
 	}
 	for i, block := range blocks {
-		if !strings.Contains(block.Type, "CERTIFICATE") {
+		if !strings.HasSuffix(block.Type, "CERTIFICATE") {
 			continue
 		}
 		cert, err := x509.ParseCertificate(block.Bytes)
@@ -63,10 +63,24 @@ func parseCertificates(content []byte) (list []*x509.Certificate, err error) {
 	return list, nil
 }
 
-// authorities is the content of a CA file.
+// authorities is the content of a CA file. A nil pointer stands for no file.
 type authorities struct {
 	list []*x509.Certificate
 	pool *x509.CertPool
+}
+
+func (a *authorities) certificates() []*x509.Certificate {
+	if a == nil {
+		return nil
+	}
+	return a.list
+}
+
+func (a *authorities) certPool() *x509.CertPool {
+	if a == nil {
+		return nil
+	}
+	return a.pool
 }
 
 func parseAuthorities(content []byte) (*authorities, error) {
@@ -97,8 +111,8 @@ func parseKeyPair(cert, key []byte) (*keyPair, error) {
 	if err == nil {
 		pair, err = tls.X509KeyPair(PlainPEM(cert), key)
 	}
-	if err != nil && !bytes.Equal(PlainPEM(cert), cert) {
-		return nil, fmt.Errorf("must be saved without a byte order mark: %w", err)
+	if err != nil && len(PlainPEM(cert))+len(PlainPEM(key)) < len(cert)+len(key) {
+		return nil, fmt.Errorf("and its key must be saved without a byte order mark: %w", err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("does not work with its key: %w", err)

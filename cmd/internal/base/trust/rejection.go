@@ -25,7 +25,7 @@ func (e *RejectedError) GRPCStatus() *status.Status { return status.New(codes.Un
 
 // CredentialsWithRejections is Credentials for a client whose calls should fail with a *RejectedError where that applies.
 func CredentialsWithRejections(config *tls.Config, path string, log *zap.Logger) credentials.TransportCredentials {
-	return rejectionCredentials{newClientCredentials(config, path, log)}
+	return rejectionCredentials{newClientCredentials(config, NewFiles(log).authorities(path))}
 }
 
 type rejectionCredentials struct{ clientCredentials }
@@ -35,9 +35,6 @@ func (c rejectionCredentials) Clone() credentials.TransportCredentials { return 
 func (c rejectionCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	var verified atomic.Bool // the handshake has its own goroutine, which may outlive ctx
 	config := c.currentConfig()
-	if err := CheckRoots(config, c.cas.path); err != nil {
-		return nil, nil, err
-	}
 	config.VerifyConnection = func(state tls.ConnectionState) (err error) {
 		if verify := c.config.VerifyConnection; verify != nil {
 			err = verify(state)

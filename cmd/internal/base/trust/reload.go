@@ -94,9 +94,9 @@ type Files struct {
 // NewFiles takes a logger, which may be nil.
 func NewFiles(log *zap.Logger) *Files { return &Files{log: cmp.Or(log, zap.NewNop())} }
 
-// share returns the known reloader of the same paths, or else adds r. It returns nil if the first path is empty.
+// share returns the known reloader of the same paths, or else adds r. It returns nil if a path is empty.
 func share[T any](f *Files, known *[]*reloader[T], r *reloader[T]) *reloader[T] {
-	if r.paths[0] == "" {
+	if slices.Contains(r.paths, "") {
 		return nil
 	}
 	f.mu.Lock()
@@ -118,4 +118,9 @@ func (f *Files) authorities(path string) *reloader[authorities] {
 func (f *Files) keyPair(cert, key string) *reloader[keyPair] {
 	parse := func(contents [][]byte) (*keyPair, error) { return parseKeyPair(contents[0], contents[1]) }
 	return share(f, &f.pairs, &reloader[keyPair]{kind: "certificate", paths: []string{cert, key}, parse: parse})
+}
+
+func (f *Files) revocations(path string) *reloader[revocations] {
+	parse := func(contents [][]byte) (*revocations, error) { return parseRevocations(contents[0]) }
+	return share(f, &f.lists, &reloader[revocations]{kind: "certificate revocation list", paths: []string{path}, parse: parse})
 }

@@ -57,7 +57,7 @@ func TestRevocationLists(t *testing.T) {
 	info.CRLFile = filepath.Join(t.TempDir(), "crl")
 	must(t, os.WriteFile(info.TrustedCAFile, slices.Concat(a.certPEM, b.certPEM), 0o600))
 	must(t, os.WriteFile(info.CRLFile, revoke(t, a, 9), 0o600))
-	config, err := ServerConfig(&info, nil)
+	config, err := NewFiles(nil).ListenForClients(info, nil)
 	must(t, err)
 	ofA, ofB := crlPEM(revoke(t, a, 2)), crlPEM(revoke(t, b, 3))
 	for name, c := range map[string]struct {
@@ -89,7 +89,7 @@ func TestUnreadableRevocationListStopsTheStart(t *testing.T) {
 		if content == nil {
 			must(t, os.Remove(info.CRLFile))
 		}
-		_, err := ServerConfig(&info, nil)
+		_, err := NewFiles(nil).ListenForClients(info, nil)
 		if err == nil || !strings.Contains(err.Error(), info.CRLFile) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -102,7 +102,7 @@ func TestRevocationClosesOpenConnections(t *testing.T) {
 	info.CRLFile = filepath.Join(t.TempDir(), "crl")
 	must(t, os.WriteFile(info.TrustedCAFile, slices.Concat(a.certPEM, b.certPEM), 0o600))
 	must(t, os.WriteFile(info.CRLFile, revoke(t, a, 9), 0o600))
-	config, err := ServerConfig(&info, nil)
+	config, err := NewFiles(nil).ListenForClients(info, nil)
 	must(t, err)
 	s := serve(t, config)
 	request := func(conn *tls.Conn) error {

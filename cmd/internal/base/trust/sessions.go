@@ -1,52 +1,62 @@
 package trust
 
 import (
+	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
 	"slices"
 	"sync"
 	"time"
 	"weak"
 
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
 )
 
-// recheckEvery is how often open connections are compared with the revocation list.
+// recheckEvery is how often open connections are compared with the files.
 const recheckEvery = time.Second
 
-// session is a connection that was admitted with a certificate. Only its TLS configuration refers to it, so it is
+var errCARemoved = errors.New("its CA was removed from the CA file")
+
+// session is a connection whose other end showed a certificate. Only its TLS configuration refers to it, so it is
 // collected with the connection.
 type session struct {
-	conn  net.Conn
-	chain []*x509.Certificate
-	// checked is the content of the file that the chain has last passed.
-	checked *revocations
+	conn      net.Conn
+	presented []*x509.Certificate
+	verified  [][]*x509.Certificate
+	// The contents of the files that the certificates have last passed.
+	cas     *authorities
+	revoked *revocations
+	closed  bool
 }
 
-// sessions closes the connections whose certificates are revoked after their handshakes. Otherwise a watch or a peer
+// sessions closes the connections whose certificates lose their trust after the handshake. Otherwise a watch or a peer
 // would keep its access for as long as it liked. It has a timer only while there are connections.
 type sessions struct {
-	file *crlFile
-	log  *zap.Logger
+	cas   *reloader[authorities]
+	lists *reloader[revocations]
+	// closeUntrusted makes a removed CA close connections, as a revocation does.
+	closeUntrusted bool
+	log            *zap.Logger
 
 	mu   sync.Mutex
 	open []weak.Pointer[session]
 }
 
-// admit checks a handshake's chain. It refuses every chain while the file is unreadable, because the change that
-// damaged the file may have revoked any of them.
-func (s *sessions) admit(c *session, chain []*x509.Certificate) error {
-	if len(chain) == 0 {
-		return nil
-	}
-	revoked, err := s.file.read()
-	if err == nil {
-		err = revoked.check(chain)
-	}
-	if err != nil {
+func (f *Files) sessions(info transport.TLSInfo) *sessions {
+	return &sessions{cas: f.authorities(info.TrustedCAFile), lists: f.revocations(info.CRLFile), log: f.log}
+}
+
+// admit refuses a revoked certificate, and otherwise keeps checking the connection.
+func (s *sessions) admit(c *session, state tls.ConnectionState, revoked *revocations) error {
+	c.presented, c.verified, c.revoked = state.PeerCertificates, state.VerifiedChains, revoked
+	if err := revoked.check(c.presented, c.verified, c.cas); err != nil {
 		return err
 	}
-	c.chain, c.checked = chain, revoked
+	if s.lists == nil && !s.closeUntrusted {
+		return nil
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.open) == 0 {
@@ -56,28 +66,60 @@ func (s *sessions) admit(c *session, chain []*x509.Certificate) error {
 	return nil
 }
 
+// recheck holds no lock while it verifies signatures, so handshakes go on. Only one call runs at a time.
 func (s *sessions) recheck() {
-	revoked, unreadable := s.file.read() // which closes nothing; handshakes report it
-	var ended []net.Conn
 	s.mu.Lock()
+	open := slices.Clone(s.open) // first, so that no session has passed newer files than these
+	s.mu.Unlock()
+	cas, revoked := s.cas.current(), s.lists.current()
+	for _, p := range open {
+		c := p.Value()
+		if c == nil {
+			continue
+		}
+		if err := s.verify(c, cas, revoked); err != nil {
+			s.log.Warn("closing a connection whose certificate is no longer trusted", zap.Stringer("remote-addr", c.conn.RemoteAddr()), zap.Error(err))
+			c.closed = true
+			_ = c.conn.Close() // its owner may have closed it already
+		}
+		c.cas, c.revoked = cas, revoked
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.open = slices.DeleteFunc(s.open, func(p weak.Pointer[session]) bool {
 		c := p.Value()
-		if c == nil || unreadable != nil || c.checked == revoked {
-			return c == nil
-		}
-		c.checked = revoked
-		err := revoked.check(c.chain)
-		if err != nil {
-			s.log.Warn("closing a connection whose certificate was revoked", zap.Stringer("remote-addr", c.conn.RemoteAddr()), zap.Error(err))
-			ended = append(ended, c.conn)
-		}
-		return err != nil
+		return c == nil || c.closed
 	})
 	if len(s.open) > 0 {
 		time.AfterFunc(recheckEvery, s.recheck)
 	}
-	s.mu.Unlock()
-	for _, conn := range ended {
-		_ = conn.Close() // its server may have closed it already
+}
+
+// verify checks a session against the files that have changed.
+func (s *sessions) verify(c *session, cas *authorities, revoked *revocations) error {
+	if s.closeUntrusted && cas != c.cas && !Trusts(cas.list, c.presented) {
+		return errCARemoved
 	}
+	if revoked != c.revoked {
+		return revoked.check(c.presented, c.verified, cas)
+	}
+	return nil
+}
+
+// Trusts reports whether signatures lead from a chain's first certificate to one of the CAs. Unlike a handshake, it
+// ignores expiry, names and usages. The chain must not be empty.
+func Trusts(cas, chain []*x509.Certificate) bool {
+	reached := []*x509.Certificate{chain[0]}
+	for i := 0; i < len(reached); i++ {
+		cert := reached[i]
+		if slices.ContainsFunc(cas, func(ca *x509.Certificate) bool { return ca.Equal(cert) || issued(ca, cert) }) {
+			return true
+		}
+		for _, next := range chain {
+			if next.IsCA && !slices.Contains(reached, next) && issued(next, cert) {
+				reached = append(reached, next)
+			}
+		}
+	}
+	return false
 }

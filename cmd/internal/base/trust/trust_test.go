@@ -115,7 +115,7 @@ func TestServer(t *testing.T) {
 	must(t, err)
 	must(t, os.WriteFile(info.CRLFile, crl, 0o600))
 	must(t, os.WriteFile(info.TrustedCAFile, a.certPEM, 0o600))
-	config, err := ServerConfig(&info, nil)
+	config, err := NewFiles(nil).ListenForClients(info, nil)
 	must(t, err)
 	s := serve(t, config)
 	// The clients resume sessions, which must not outlive their CA.
@@ -143,7 +143,7 @@ func TestClients(t *testing.T) {
 	info := transport.TLSInfo{TrustedCAFile: a.info.TrustedCAFile}
 	clientConfig := func() *tls.Config {
 		must(t, os.WriteFile(info.TrustedCAFile, a.certPEM, 0o600))
-		config, err := info.ClientConfig()
+		config, err := ClientConfig(info)
 		must(t, err)
 		return config
 	}
@@ -175,13 +175,13 @@ func TestClients(t *testing.T) {
 func TestPeersNeedNoALPN(t *testing.T) {
 	id := newIdentity(t, "a", 1)
 	server := serve(t, &tls.Config{Certificates: []tls.Certificate{id.Certificate}})
-	roots := x509.NewCertPool()
-	roots.AddCert(id.Leaf)
+	creds, err := NewFiles(nil).PeerCredentials(transport.TLSInfo{TrustedCAFile: id.info.CertFile})
+	must(t, err)
 	for authority, valid := range map[string]bool{"127.0.0.1:1": true, "127.0.0.2:1": false} {
 		conn, err := net.Dial("tcp", server.Listener.Addr().String())
 		must(t, err)
 		defer conn.Close()
-		_, _, err = PeerCredentials(&tls.Config{RootCAs: roots}, "", nil).ClientHandshake(t.Context(), authority, conn)
+		_, _, err = creds.ClientHandshake(t.Context(), authority, conn)
 		if (err == nil) != valid {
 			t.Errorf("%s: %v", authority, err)
 		}

@@ -45,7 +45,7 @@ func TestHandshakesShowTheCAsInUse(t *testing.T) {
 	server, client := newIdentity(t, "server", 1), newIdentity(t, "client", 2)
 	must(t, os.WriteFile(server.info.TrustedCAFile, client.certPEM, 0o600))
 	used := &UsedCAs{}
-	config, err := ServerConfig(&server.info, used)
+	config, err := NewFiles(nil).ListenForClients(server.info, used)
 	must(t, err)
 	must(t, connect(t, server, client, config))
 	if got := used.among([]*x509.Certificate{server.Leaf, client.Leaf}); len(got) != 1 || got[0] != client.Leaf {

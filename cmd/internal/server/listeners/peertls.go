@@ -27,8 +27,8 @@ const (
 // PeerTLS does the handshakes of peers as etcd does: it refuses revoked certificates and, unless info says otherwise,
 // those that do not name the caller's address. etcd's listener reads the CA file only once, and offers the second
 // check only on a socket that it opens itself, where no Limit can be applied.
-func PeerTLS(l net.Listener, info *transport.TLSInfo) (net.Listener, error) {
-	config, err := trust.ServerConfig(info, nil)
+func PeerTLS(l net.Listener, info *transport.TLSInfo, files *trust.Files) (net.Listener, error) {
+	config, err := files.ListenForPeers(*info)
 	if err != nil {
 		return nil, err
 	}

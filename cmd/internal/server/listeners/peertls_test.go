@@ -10,6 +10,8 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
+
+	"braid/cmd/internal/base/trust"
 )
 
 func TestPeerTLS(t *testing.T) {
@@ -34,7 +36,7 @@ func TestPeerTLS(t *testing.T) {
 			plain, err := net.Listen("tcp", "127.0.0.1:0")
 			must(err)
 			limit := newLimit("peer", 2, zap.NewNop())
-			l, err := PeerTLS(limit.Apply(plain), &info)
+			l, err := PeerTLS(limit.Apply(plain), &info, trust.NewFiles(nil))
 			must(err)
 			defer l.Close()
 

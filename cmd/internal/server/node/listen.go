@@ -176,7 +176,7 @@ func (p *ports) listenPeers(limit *listeners.Limit) ([]boundListener, error) {
 		if err != nil {
 			return nil, err
 		}
-		if l, err = listeners.PeerTLS(l, &p.cfg.PeerTLS); err != nil {
+		if l, err = listeners.PeerTLS(l, &p.cfg.PeerTLS, p.cfg.TLSFiles()); err != nil {
 			return nil, fmt.Errorf("cannot listen on %s: %w", u.String(), err)
 		}
 		p.opened = append(p.opened, l)

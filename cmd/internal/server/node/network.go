@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/base/trust"
 	"braid/cmd/internal/recovery"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/member/peering"
@@ -29,11 +28,10 @@ import (
 func (n *Node) dialConfig() (dial transport.Config, err error) {
 	dial.LocalAddr = n.cfg.PeerLocalAddr()
 	if !n.cfg.PeerTLS.Empty() {
-		tls, err := n.cfg.PeerTLS.ClientConfig()
+		dial.Credentials, err = n.cfg.TLSFiles().PeerCredentials(n.cfg.PeerTLS)
 		if err != nil {
 			return dial, fmt.Errorf("TLS between peers: %w", err)
 		}
-		dial.Credentials = trust.PeerCredentials(tls, n.cfg.PeerTLS.TrustedCAFile, n.log)
 	}
 	return dial, nil
 }

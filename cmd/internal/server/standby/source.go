@@ -26,7 +26,9 @@ func SourceConfig(flags *config.Standby, log *zap.Logger) (c changes.Config, err
 	if c.User, c.Password, err = flags.Credentials(); err != nil {
 		return c, err
 	}
-	tls, err := flags.TLS.ClientConfig()
+	info := flags.TLS
+	info.Logger = log
+	tls, err := trust.ClientConfig(info)
 	if err != nil {
 		return c, fmt.Errorf("--standby-cacert, --standby-cert or --standby-key: %w", err)
 	}

@@ -49,7 +49,7 @@ func New(flags *config.Config, peerURLs []string, check func(context.Context, Cl
 		return nil, err
 	}
 	info := flags.JoinTLS()
-	tls, err := info.ClientConfig()
+	tls, err := trust.ClientConfig(info)
 	if err != nil {
 		return nil, fmt.Errorf("--join-cacert, --join-cert or --join-key: %w", err)
 	}
