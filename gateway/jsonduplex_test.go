@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -106,19 +107,50 @@ func TestBrokenChunkEndsAWatch(t *testing.T) {
 	}
 }
 
-func TestJSONStreamKeepsItsConnectionOnlyAfterAWholeBody(t *testing.T) {
-	f := start(t, nil)
-	const body = `{"create_request": {"key": "aw=="}}`
-	for length, wantClose := range map[int]bool{len(body): false, len(body) + 1: true} {
-		conn := dialWithDeadline(t, f.addr)
-		_, err := fmt.Fprintf(conn, "POST /v3/watch HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\n%s", f.addr, length, body)
+// The body ends only after the response has begun, as it mostly does when a client sends its last chunk by itself.
+func TestChunkedRenewalsKeepTheirConnection(t *testing.T) {
+	f := start(t, func(c *gateway.Config) { c.Leases = &overloadedLeases{} })
+	conn := dialWithDeadline(t, f.addr)
+	responses := bufio.NewReader(conn)
+	for i := range 20 {
+		_, err := fmt.Fprintf(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: %s\r\nTransfer-Encoding: chunked\r\n\r\n9\r\n{\"ID\": 1}\r\n", f.addr)
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-		if err != nil || resp.Close != wantClose {
-			t.Errorf("%d of %d bytes: got %v, %v; want Close to be %t", len(body), length, resp, err, wantClose)
+		resp, err := http.ReadResponse(responses, nil)
+		if err != nil || resp.Close || resp.StatusCode != http.StatusOK {
+			t.Fatalf("renewal %d: got %v, %v", i, resp, err)
 		}
+		if _, err := io.WriteString(conn, "0\r\n\r\n"); err != nil {
+			t.Fatal(err)
+		}
+		body, err := io.ReadAll(resp.Body)
+		if err != nil || !strings.Contains(string(body), `"ID":"1"`) {
+			t.Fatalf("renewal %d: got %s, %v", i, body, err)
+		}
+	}
+}
+
+func TestJSONStreamThatEndsBeforeItsBodyClosesTheConnection(t *testing.T) {
+	f := start(t, func(c *gateway.Config) { c.Leases = &overloadedLeases{} })
+	conn := dialWithDeadline(t, f.addr)
+	responses := bufio.NewReader(conn)
+	_, err := fmt.Fprintf(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: %s\r\nTransfer-Encoding: chunked\r\n\r\nb\r\n{\"ID\": 1} ]\r\n", f.addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp, err := http.ReadResponse(responses, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.ReadAll(resp.Body); err != nil {
+		t.Fatalf("the response is incomplete: %v", err)
+	}
+	if _, err := io.WriteString(conn, "0\r\n\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := responses.ReadByte(); err == nil || os.IsTimeout(err) {
+		t.Errorf("got %v, want the end of the connection", err)
 	}
 }
 

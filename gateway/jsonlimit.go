@@ -46,7 +46,8 @@ func (s *Server) boundJSON(routes *gw.ServeMux) http.Handler {
 		tr.written = make(chan struct{}, 1)
 		// boundedMarshaler limits each message of a request stream.
 		if r.URL.Path == "/v3/watch" || r.URL.Path == "/v3/lease/keepalive" {
-			responses, requests, err := duplex(w, r)
+			responses, requests, end, err := duplex(w, r)
+			defer end()
 			if err != nil {
 				http.Error(w, err.Error(), http.StatusInternalServerError)
 				return
