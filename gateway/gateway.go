@@ -200,6 +200,8 @@ type Config struct {
 	Cmdline []string
 	// HostWhitelist are the Host names that plain HTTP accepts; empty, or holding "*": any.
 	HostWhitelist []string
+	// AdvertisedURLs give the names under which anonymous plain HTTP may see keys and flags. See hostNames.
+	AdvertisedURLs []string
 	// CORS are the origins of other web pages that may call the JSON API; "*" stands for all.
 	CORS []string
 }
@@ -286,6 +288,8 @@ type Server struct {
 	loss       dataLoss
 	http       *http.Server
 	routes     *http.ServeMux
+	origins    origins
+	hostNames  hostNames
 	json       *grpc.ClientConn
 	locks      *lockServices
 	serving    sync.WaitGroup // the two servers above, and who looks for a leader

@@ -37,7 +37,7 @@ import (
 // form of the API.
 func (s *Server) buildHTTP() error {
 	mux := http.NewServeMux()
-	s.routes = mux
+	s.routes, s.origins, s.hostNames = mux, newOrigins(s.cfg.CORS, s.cfg.Logger), newHostNames(&s.cfg)
 	keyed := s.cfg.KeyedMetrics
 	anyone, root := s.buildPages(keyed.ForAnyone), s.buildPages(keyed.ForRoot)
 	s.pages = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -230,7 +230,7 @@ func (s *Server) access(next http.Handler) http.Handler {
 			http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected", http.StatusBadRequest)
 			return
 		}
-		if !origins(s.cfg.CORS).admit(w, r) {
+		if !s.origins.admit(w, r) {
 			return
 		}
 		if r.Method == http.MethodOptions {

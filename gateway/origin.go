@@ -7,17 +7,47 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"go.uber.org/zap"
 )
 
 // origins are the web pages that may use the HTTP API. See Config.CORS.
-type origins []string
+type origins struct {
+	listed []string // in their normal form
+	log    *zap.Logger
+}
+
+func newOrigins(cors []string, log *zap.Logger) origins {
+	o := origins{log: log}
+	for _, origin := range cors {
+		o.listed = append(o.listed, normalOrigin(origin))
+	}
+	return o
+}
+
+var defaultPorts = map[string]string{"http": ":80", "https": ":443"}
+
+// normalOrigin writes an origin as browsers do: in lower case, without a default port or a path. It leaves other
+// texts, such as "*" and "null", as they are.
+func normalOrigin(origin string) string {
+	u, err := url.Parse(origin)
+	if err != nil || u.Host == "" {
+		return origin
+	}
+	return u.Scheme + "://" + strings.TrimSuffix(strings.ToLower(u.Host), defaultPorts[u.Scheme])
+}
+
+func (o origins) lists(origin string) bool { return slices.Contains(o.listed, normalOrigin(origin)) }
 
 // trusts reports whether a request comes from a program, this server's own pages or an origin listed by name.
 // WebSocket libraries send the server's own address as their origin.
 func (o origins) trusts(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
+	if origin == "" || o.lists(origin) {
+		return true
+	}
 	u, err := url.Parse(origin)
-	return origin == "" || slices.Contains(o, origin) || err == nil && strings.EqualFold(u.Host, r.Host) && !mayBeRebound(u, r)
+	return err == nil && u.Host != "" && normalOrigin(origin) == normalOrigin(u.Scheme+"://"+r.Host) && !mayBeRebound(u, r)
 }
 
 // mayBeRebound reports whether a page that has this server's origin may have got it by pointing its own DNS name here.
@@ -34,15 +64,27 @@ func mayBeRebound(origin *url.URL, r *http.Request) bool {
 func (o origins) admit(w http.ResponseWriter, r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	switch {
-	case slices.Contains(o, "*"):
+	case o.lists("*"):
 		allowOrigin(w, "*")
-	case slices.Contains(o, origin):
+	case origin != "" && o.lists(origin):
 		allowOrigin(w, origin)
 	case strings.HasPrefix(r.URL.Path, "/v3/") && !o.trusts(r):
-		http.Error(w, fmt.Sprintf("the origin %q is not among the accepted ones (see --cors)", origin), http.StatusForbidden)
+		o.refuse(w, r, normalOrigin(origin))
 		return false
 	}
 	return true
+}
+
+// refuse also logs, because WebSocket libraries hide the body of a refusal. A program's origin differs from the host
+// when a proxy changes that.
+func (o origins) refuse(w http.ResponseWriter, r *http.Request, origin string) {
+	advice := "if it is yours, start the member with --cors=" + origin
+	if origin == "null" {
+		advice = "any site can send that origin, so give the page one of its own for --cors"
+	}
+	o.log.Warn("refused a request from another origin", zap.String("remote-addr", r.RemoteAddr), zap.String("host", r.Host),
+		zap.String("origin", origin), zap.String("advice", advice))
+	http.Error(w, fmt.Sprintf("the origin %q is not among the accepted ones; %s", origin, advice), http.StatusForbidden)
 }
 
 func allowOrigin(w http.ResponseWriter, origin string) {

@@ -55,6 +55,10 @@ func (s *Server) checkRoot(ctx context.Context, method string, stream bool) erro
 // serveStatusPage restricts the page to root, and to its own origin whatever --cors says.
 func (s *Server) serveStatusPage(w http.ResponseWriter, r *http.Request) {
 	w.Header().Del("Access-Control-Allow-Origin")
+	if err := s.hostNames.admit(r, s.cfg.Auth); err != nil {
+		http.Error(w, err.Error(), http.StatusMisdirectedRequest)
+		return
+	}
 	if !s.gate.open.Load() {
 		if err := s.cfg.Starting(); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -88,12 +92,12 @@ func refuseStatusPage(w http.ResponseWriter, err error) {
 }
 
 // isRoot decides whether a page that anyone may read also shows parts of keys. It uses only local state. While
-// authentication is off, every client can read all keys anyway.
+// authentication is off, every client but a web page can read all keys anyway.
 func (s *Server) isRoot(r *http.Request) bool {
 	if !s.gate.open.Load() || s.cfg.Guard.CheckServing() != nil {
 		return false // the users may not be known yet
 	}
-	return s.checkHTTPRoot(r, false) == nil
+	return s.hostNames.admit(r, s.cfg.Auth) == nil && s.checkHTTPRoot(r, false) == nil
 }
 
 // checkHTTPRoot accepts a password, a token or a client certificate. Passwords are always audited, and the rest if

@@ -52,7 +52,7 @@ func (s *Server) serveWebSocket(api http.Handler, conn *websocket.Conn, r *http.
 	// Browsers cannot set headers here. They send cookies for any site's pages, so those need a trusted origin.
 	if protocols := websocket.Subprotocols(r); len(protocols) == 2 && protocols[0] == "Bearer" {
 		post.Header.Set("Authorization", protocols[1])
-	} else if cookie, err := r.Cookie("token"); err == nil && origins(s.cfg.CORS).trusts(r) {
+	} else if cookie, err := r.Cookie("token"); err == nil && s.origins.trusts(r) {
 		post.Header.Set("Authorization", cookie.Value)
 	}
 

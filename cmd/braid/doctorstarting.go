@@ -17,6 +17,7 @@ import (
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/diagnose/statuspage"
+	"braid/gateway"
 )
 
 // handshakePatience is how long a gRPC handshake may take before the node is assumed to be starting.
@@ -68,6 +69,7 @@ func (f *clientFlags) getSurvey(ctx context.Context, endpoint string) (code int,
 	if err != nil {
 		return 0, nil, err
 	}
+	req.Header.Set(gateway.ProgramHeader, "doctor")
 	if f.user != "" {
 		req.SetBasicAuth(f.user, f.password)
 	}

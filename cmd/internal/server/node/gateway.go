@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -64,7 +65,8 @@ func (n *Node) startGateway() error {
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),
 		ServerOptions: append(keepaliveOptions(cfg), traced...), Pprof: cfg.EnablePprof, Cmdline: config.RedactArgs(os.Args), HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
-		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
+		AdvertisedURLs: urlStrings(slices.Concat(cfg.AdvertiseClientURLs, cfg.InitialAdvertisePeerURLs)),
+		DisableJSON:    cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
 		SnapshotDir: func() string { return scratchDir(n.dataDir, n.cfg) }, SnapshotSpace: n.space.SnapshotBytesMax, DataLost: n.disk.Lost(),
 		LiveBytes: n.usage.LiveBytes, StoredBytes: n.store.Disk.StoredByAll,
