@@ -31,6 +31,9 @@ type check struct {
 	faults  map[replicaID]doctorpb.ReplicaFault_Kind
 	links   links
 	moves   map[uint64]*adminpb.Operator // the running ones, by group
+
+	// untrusted members could not connect to a restarted one.
+	untrusted map[uint64]bool
 }
 
 type replicaID struct{ group, store uint64 }
@@ -75,7 +78,7 @@ func newCheck(s *doctorpb.Survey, stop []uint64, mutants Mutants) *check {
 			}
 		}
 	}
-	c.links = linksWithout(s.Members, c.named)
+	c.links, c.untrusted = linksWithout(s.Members, c.named), c.Untrusted()
 	for _, o := range c.Scheduler().GetOperators() {
 		if o.Kind == "move" && o.Result == "" {
 			c.moves[o.Region] = o
@@ -168,6 +171,8 @@ func (c *check) obstacle(g *doctorpb.Group, store uint64, joining bool) string {
 		return "not responding"
 	case report.Disk.GetStalled() || report.Disk.GetGone() != "":
 		return "disk failing"
+	case c.untrusted[store]:
+		return "with an untrusted certificate or a missing CA"
 	case joining, c.mutants.CountLagging:
 		return ""
 	case faulty && fault == doctorpb.ReplicaFault_CORRUPT:

@@ -46,8 +46,8 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 	r := &doctorpb.NodeReport{
 		Version: version.Get().Version, Zone: c.Flags.Zone, Serving: c.Serving(), Revision: int64(c.Revision()),
 		Leases: uint64(leases.Leases), LeasesOverdue: uint64(leases.Overdue), Cpus: c.CPUs(), Standby: c.Standby(),
-		AdvertisedPeerUrls: types.URLs(c.Flags.InitialAdvertisePeerURLs).StringSlice(),
-		IgnoredLimits:      c.Limits.Ignored(), FullPrefixes: c.Limits.Full(), Tenants: c.Limits.MostTroubled(),
+		AdvertisedPeerUrls: types.URLs(c.Flags.InitialAdvertisePeerURLs).StringSlice(), PageUrl: pageURL(c.Flags),
+		IgnoredLimits: c.Limits.Ignored(), FullPrefixes: c.Limits.Full(), Tenants: c.Limits.MostTroubled(),
 		Memory: &doctorpb.Memory{
 			Budget: uint64(memory.Capacity), Waiting: uint64(memory.Waiting), Resident: uint64(resources.ResidentBytes()), NodeBudget: uint64(c.MemoryBudget),
 		},
@@ -75,13 +75,7 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 	if records, last := c.Audit.Dropped(); records > 0 {
 		r.AuditLoss = &doctorpb.AuditLoss{Records: records, AgeSeconds: time.Since(last).Seconds()}
 	}
-	for _, cert := range c.Certificates.Read() {
-		if cert.Expiring(time.Now()) {
-			r.ExpiringCertificates = append(r.ExpiringCertificates, &doctorpb.Certificate{
-				Flag: cert.Flag, Path: strings.ToValidUTF8(cert.Path, "?"), SecondsLeft: time.Until(cert.NotAfter).Seconds(),
-			})
-		}
-	}
+	reportCertificates(r, c.Certificates)
 	for _, a := range c.Users.Alarms() {
 		r.Alarms = append(r.Alarms, &doctorpb.Alarm{Member: a.MemberID, Type: a.Alarm.String()})
 	}

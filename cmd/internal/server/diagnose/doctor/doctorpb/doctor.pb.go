@@ -79,7 +79,7 @@ func (x ReplicaFault_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaFault_Kind.Descriptor instead.
 func (ReplicaFault_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11, 0}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13, 0}
 }
 
 type ExamineRequest struct {
@@ -537,8 +537,12 @@ type NodeReport struct {
 	LargePacketsLost     []uint64                         `protobuf:"varint,35,rep,packed,name=large_packets_lost,json=largePacketsLost,proto3" json:"large_packets_lost,omitempty"` // members with which it can exchange only small packets
 	// The series of /metrics that the doctor's checks declare, at the start of the observation. A new number belongs
 	// here, and needs no field. An absent series is unknown, not zero.
-	Values        map[string]float64 `protobuf:"bytes,36,rep,name=values,proto3" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
-	ValuesError   string             `protobuf:"bytes,37,opt,name=values_error,json=valuesError,proto3" json:"values_error,omitempty"` // why some may be absent
+	Values           map[string]float64 `protobuf:"bytes,36,rep,name=values,proto3" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	ValuesError      string             `protobuf:"bytes,37,opt,name=values_error,json=valuesError,proto3" json:"values_error,omitempty"` // why some may be absent
+	UnusableTlsFiles []*UnusableFile    `protobuf:"bytes,38,rep,name=unusable_tls_files,json=unusableTlsFiles,proto3" json:"unusable_tls_files,omitempty"`
+	PeerTrust        *PeerTrust         `protobuf:"bytes,39,opt,name=peer_trust,json=peerTrust,proto3" json:"peer_trust,omitempty"` // absent through release 0.9
+	// Where a browser finds the status page, without its path; empty if nowhere. Unset if the client URLs serve it.
+	PageUrl       *string `protobuf:"bytes,40,opt,name=page_url,json=pageUrl,proto3,oneof" json:"page_url,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -818,6 +822,133 @@ func (x *NodeReport) GetValuesError() string {
 	return ""
 }
 
+func (x *NodeReport) GetUnusableTlsFiles() []*UnusableFile {
+	if x != nil {
+		return x.UnusableTlsFiles
+	}
+	return nil
+}
+
+func (x *NodeReport) GetPeerTrust() *PeerTrust {
+	if x != nil {
+		return x.PeerTrust
+	}
+	return nil
+}
+
+func (x *NodeReport) GetPageUrl() string {
+	if x != nil && x.PageUrl != nil {
+		return *x.PageUrl
+	}
+	return ""
+}
+
+// UnusableFile is a certificate, key, CA file or revocation list that a running node fails to reload.
+type UnusableFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Error         string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`        // names the file
+	Refusing      bool                   `protobuf:"varint,2,opt,name=refusing,proto3" json:"refusing,omitempty"` // new connections fail, rather than use the previous content
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnusableFile) Reset() {
+	*x = UnusableFile{}
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnusableFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnusableFile) ProtoMessage() {}
+
+func (x *UnusableFile) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnusableFile.ProtoReflect.Descriptor instead.
+func (*UnusableFile) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *UnusableFile) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *UnusableFile) GetRefusing() bool {
+	if x != nil {
+		return x.Refusing
+	}
+	return false
+}
+
+// PeerTrust is what a member's next handshake with a peer would use. Each value is a concatenation of certificates in DER.
+type PeerTrust struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chains        [][]byte               `protobuf:"bytes,1,rep,name=chains,proto3" json:"chains,omitempty"` // as a server, and as a client if that differs
+	Cas           []byte                 `protobuf:"bytes,2,opt,name=cas,proto3" json:"cas,omitempty"`       // empty if unknown
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PeerTrust) Reset() {
+	*x = PeerTrust{}
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PeerTrust) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PeerTrust) ProtoMessage() {}
+
+func (x *PeerTrust) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PeerTrust.ProtoReflect.Descriptor instead.
+func (*PeerTrust) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *PeerTrust) GetChains() [][]byte {
+	if x != nil {
+		return x.Chains
+	}
+	return nil
+}
+
+func (x *PeerTrust) GetCas() []byte {
+	if x != nil {
+		return x.Cas
+	}
+	return nil
+}
+
 type Certificate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flag          string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"` // that names its file, without dashes in front
@@ -829,7 +960,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +972,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +985,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Certificate) GetFlag() string {
@@ -889,7 +1020,7 @@ type AuditLoss struct {
 
 func (x *AuditLoss) Reset() {
 	*x = AuditLoss{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +1032,7 @@ func (x *AuditLoss) String() string {
 func (*AuditLoss) ProtoMessage() {}
 
 func (x *AuditLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1045,7 @@ func (x *AuditLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLoss.ProtoReflect.Descriptor instead.
 func (*AuditLoss) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AuditLoss) GetRecords() uint64 {
@@ -944,7 +1075,7 @@ type Overload struct {
 
 func (x *Overload) Reset() {
 	*x = Overload{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1087,7 @@ func (x *Overload) String() string {
 func (*Overload) ProtoMessage() {}
 
 func (x *Overload) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1100,7 @@ func (x *Overload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Overload.ProtoReflect.Descriptor instead.
 func (*Overload) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Overload) GetWaiting() uint64 {
@@ -1016,7 +1147,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1159,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1172,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Replica) GetGroup() uint64 {
@@ -1112,7 +1243,7 @@ type Positions struct {
 
 func (x *Positions) Reset() {
 	*x = Positions{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1124,7 +1255,7 @@ func (x *Positions) String() string {
 func (*Positions) ProtoMessage() {}
 
 func (x *Positions) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1137,7 +1268,7 @@ func (x *Positions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Positions.ProtoReflect.Descriptor instead.
 func (*Positions) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Positions) GetCommitted() uint64 {
@@ -1173,7 +1304,7 @@ type ReplicaFault struct {
 
 func (x *ReplicaFault) Reset() {
 	*x = ReplicaFault{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1185,7 +1316,7 @@ func (x *ReplicaFault) String() string {
 func (*ReplicaFault) ProtoMessage() {}
 
 func (x *ReplicaFault) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1198,7 +1329,7 @@ func (x *ReplicaFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaFault.ProtoReflect.Descriptor instead.
 func (*ReplicaFault) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReplicaFault) GetGroup() uint64 {
@@ -1238,7 +1369,7 @@ type Activity struct {
 
 func (x *Activity) Reset() {
 	*x = Activity{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +1381,7 @@ func (x *Activity) String() string {
 func (*Activity) ProtoMessage() {}
 
 func (x *Activity) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +1394,7 @@ func (x *Activity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activity.ProtoReflect.Descriptor instead.
 func (*Activity) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{12}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Activity) GetSeconds() float64 {
@@ -1332,7 +1463,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1475,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1488,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Disk) GetPath() string {
@@ -1440,7 +1571,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1583,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1596,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{14}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Storage) GetLogicalBytes() uint64 {
@@ -1543,7 +1674,7 @@ type Memory struct {
 
 func (x *Memory) Reset() {
 	*x = Memory{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1555,7 +1686,7 @@ func (x *Memory) String() string {
 func (*Memory) ProtoMessage() {}
 
 func (x *Memory) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1568,7 +1699,7 @@ func (x *Memory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Memory.ProtoReflect.Descriptor instead.
 func (*Memory) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{15}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Memory) GetBudget() uint64 {
@@ -1616,7 +1747,7 @@ type WatchBacklog struct {
 
 func (x *WatchBacklog) Reset() {
 	*x = WatchBacklog{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1628,7 +1759,7 @@ func (x *WatchBacklog) String() string {
 func (*WatchBacklog) ProtoMessage() {}
 
 func (x *WatchBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1641,7 +1772,7 @@ func (x *WatchBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchBacklog.ProtoReflect.Descriptor instead.
 func (*WatchBacklog) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WatchBacklog) GetClient() string {
@@ -1704,7 +1835,7 @@ type KeyLoad struct {
 
 func (x *KeyLoad) Reset() {
 	*x = KeyLoad{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1716,7 +1847,7 @@ func (x *KeyLoad) String() string {
 func (*KeyLoad) ProtoMessage() {}
 
 func (x *KeyLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1729,7 +1860,7 @@ func (x *KeyLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyLoad.ProtoReflect.Descriptor instead.
 func (*KeyLoad) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *KeyLoad) GetKey() []byte {
@@ -1763,7 +1894,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1775,7 +1906,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1788,7 +1919,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -1816,7 +1947,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1828,7 +1959,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1841,7 +1972,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *HistoryRequest) GetStartKeys() [][]byte {
@@ -1868,7 +1999,7 @@ type History struct {
 
 func (x *History) Reset() {
 	*x = History{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1880,7 +2011,7 @@ func (x *History) String() string {
 func (*History) ProtoMessage() {}
 
 func (x *History) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1893,7 +2024,7 @@ func (x *History) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History.ProtoReflect.Descriptor instead.
 func (*History) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{20}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *History) GetPeriods() []*History_Period {
@@ -1920,7 +2051,7 @@ type RequestHistory struct {
 
 func (x *RequestHistory) Reset() {
 	*x = RequestHistory{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1932,7 +2063,7 @@ func (x *RequestHistory) String() string {
 func (*RequestHistory) ProtoMessage() {}
 
 func (x *RequestHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1945,7 +2076,7 @@ func (x *RequestHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestHistory.ProtoReflect.Descriptor instead.
 func (*RequestHistory) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{21}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RequestHistory) GetPeriods() []*Requests {
@@ -1968,7 +2099,7 @@ type Requests struct {
 
 func (x *Requests) Reset() {
 	*x = Requests{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[22]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1980,7 +2111,7 @@ func (x *Requests) String() string {
 func (*Requests) ProtoMessage() {}
 
 func (x *Requests) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[22]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1993,7 +2124,7 @@ func (x *Requests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requests.ProtoReflect.Descriptor instead.
 func (*Requests) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{22}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Requests) GetReads() []uint32 {
@@ -2033,7 +2164,7 @@ type History_Period struct {
 
 func (x *History_Period) Reset() {
 	*x = History_Period{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[25]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2045,7 +2176,7 @@ func (x *History_Period) String() string {
 func (*History_Period) ProtoMessage() {}
 
 func (x *History_Period) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[25]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2058,7 +2189,7 @@ func (x *History_Period) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History_Period.ProtoReflect.Descriptor instead.
 func (*History_Period) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{20, 0}
+	return file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{22, 0}
 }
 
 func (x *History_Period) GetLoad() []float32 {
@@ -2117,7 +2248,7 @@ const file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xd1\r\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\x86\x0f\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -2159,13 +2290,24 @@ const file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "
 	"blocked_to\x18\" \x03(\x04R\tblockedTo\x12,\n" +
 	"\x12large_packets_lost\x18# \x03(\x04R\x10largePacketsLost\x12?\n" +
 	"\x06values\x18$ \x03(\v2'.braid.doctor.v1.NodeReport.ValuesEntryR\x06values\x12!\n" +
-	"\fvalues_error\x18% \x01(\tR\vvaluesError\x1a<\n" +
+	"\fvalues_error\x18% \x01(\tR\vvaluesError\x12K\n" +
+	"\x12unusable_tls_files\x18& \x03(\v2\x1d.braid.doctor.v1.UnusableFileR\x10unusableTlsFiles\x129\n" +
+	"\n" +
+	"peer_trust\x18' \x01(\v2\x1a.braid.doctor.v1.PeerTrustR\tpeerTrust\x12\x1e\n" +
+	"\bpage_url\x18( \x01(\tH\x00R\apageUrl\x88\x01\x01\x1a<\n" +
 	"\x0eDownSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a9\n" +
 	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01J\x04\b!\x10\"\"X\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01B\v\n" +
+	"\t_page_urlJ\x04\b!\x10\"\"@\n" +
+	"\fUnusableFile\x12\x14\n" +
+	"\x05error\x18\x01 \x01(\tR\x05error\x12\x1a\n" +
+	"\brefusing\x18\x02 \x01(\bR\brefusing\"5\n" +
+	"\tPeerTrust\x12\x16\n" +
+	"\x06chains\x18\x01 \x03(\fR\x06chains\x12\x10\n" +
+	"\x03cas\x18\x02 \x01(\fR\x03cas\"X\n" +
 	"\vCertificate\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12!\n" +
@@ -2289,7 +2431,7 @@ func file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(
 }
 
 var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(ReplicaFault_Kind)(0),                  // 0: braid.doctor.v1.ReplicaFault.Kind
 	(*ExamineRequest)(nil),                  // 1: braid.doctor.v1.ExamineRequest
@@ -2298,72 +2440,76 @@ var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_goTypes = []a
 	(*Member)(nil),                          // 4: braid.doctor.v1.Member
 	(*Group)(nil),                           // 5: braid.doctor.v1.Group
 	(*NodeReport)(nil),                      // 6: braid.doctor.v1.NodeReport
-	(*Certificate)(nil),                     // 7: braid.doctor.v1.Certificate
-	(*AuditLoss)(nil),                       // 8: braid.doctor.v1.AuditLoss
-	(*Overload)(nil),                        // 9: braid.doctor.v1.Overload
-	(*Replica)(nil),                         // 10: braid.doctor.v1.Replica
-	(*Positions)(nil),                       // 11: braid.doctor.v1.Positions
-	(*ReplicaFault)(nil),                    // 12: braid.doctor.v1.ReplicaFault
-	(*Activity)(nil),                        // 13: braid.doctor.v1.Activity
-	(*Disk)(nil),                            // 14: braid.doctor.v1.Disk
-	(*Storage)(nil),                         // 15: braid.doctor.v1.Storage
-	(*Memory)(nil),                          // 16: braid.doctor.v1.Memory
-	(*WatchBacklog)(nil),                    // 17: braid.doctor.v1.WatchBacklog
-	(*KeyLoad)(nil),                         // 18: braid.doctor.v1.KeyLoad
-	(*Alarm)(nil),                           // 19: braid.doctor.v1.Alarm
-	(*HistoryRequest)(nil),                  // 20: braid.doctor.v1.HistoryRequest
-	(*History)(nil),                         // 21: braid.doctor.v1.History
-	(*RequestHistory)(nil),                  // 22: braid.doctor.v1.RequestHistory
-	(*Requests)(nil),                        // 23: braid.doctor.v1.Requests
-	nil,                                     // 24: braid.doctor.v1.NodeReport.DownSinceEntry
-	nil,                                     // 25: braid.doctor.v1.NodeReport.ValuesEntry
-	(*History_Period)(nil),                  // 26: braid.doctor.v1.History.Period
-	(*usagepb.Report)(nil),                  // 27: braid.usage.v1.Report
-	(*adminpb.Peer)(nil),                    // 28: braid.admin.v1.Peer
-	(*adminpb.SchedulerStatusResponse)(nil), // 29: braid.admin.v1.SchedulerStatusResponse
-	(*standbypb.StatusResponse)(nil),        // 30: braid.standby.v1.StatusResponse
-	(*limitpb.Tenant)(nil),                  // 31: braid.limit.v1.Tenant
+	(*UnusableFile)(nil),                    // 7: braid.doctor.v1.UnusableFile
+	(*PeerTrust)(nil),                       // 8: braid.doctor.v1.PeerTrust
+	(*Certificate)(nil),                     // 9: braid.doctor.v1.Certificate
+	(*AuditLoss)(nil),                       // 10: braid.doctor.v1.AuditLoss
+	(*Overload)(nil),                        // 11: braid.doctor.v1.Overload
+	(*Replica)(nil),                         // 12: braid.doctor.v1.Replica
+	(*Positions)(nil),                       // 13: braid.doctor.v1.Positions
+	(*ReplicaFault)(nil),                    // 14: braid.doctor.v1.ReplicaFault
+	(*Activity)(nil),                        // 15: braid.doctor.v1.Activity
+	(*Disk)(nil),                            // 16: braid.doctor.v1.Disk
+	(*Storage)(nil),                         // 17: braid.doctor.v1.Storage
+	(*Memory)(nil),                          // 18: braid.doctor.v1.Memory
+	(*WatchBacklog)(nil),                    // 19: braid.doctor.v1.WatchBacklog
+	(*KeyLoad)(nil),                         // 20: braid.doctor.v1.KeyLoad
+	(*Alarm)(nil),                           // 21: braid.doctor.v1.Alarm
+	(*HistoryRequest)(nil),                  // 22: braid.doctor.v1.HistoryRequest
+	(*History)(nil),                         // 23: braid.doctor.v1.History
+	(*RequestHistory)(nil),                  // 24: braid.doctor.v1.RequestHistory
+	(*Requests)(nil),                        // 25: braid.doctor.v1.Requests
+	nil,                                     // 26: braid.doctor.v1.NodeReport.DownSinceEntry
+	nil,                                     // 27: braid.doctor.v1.NodeReport.ValuesEntry
+	(*History_Period)(nil),                  // 28: braid.doctor.v1.History.Period
+	(*usagepb.Report)(nil),                  // 29: braid.usage.v1.Report
+	(*adminpb.Peer)(nil),                    // 30: braid.admin.v1.Peer
+	(*adminpb.SchedulerStatusResponse)(nil), // 31: braid.admin.v1.SchedulerStatusResponse
+	(*standbypb.StatusResponse)(nil),        // 32: braid.standby.v1.StatusResponse
+	(*limitpb.Tenant)(nil),                  // 33: braid.limit.v1.Tenant
 }
 var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	4,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
 	5,  // 1: braid.doctor.v1.Survey.pd:type_name -> braid.doctor.v1.Group
 	5,  // 2: braid.doctor.v1.Survey.regions:type_name -> braid.doctor.v1.Group
-	27, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
+	29, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
 	3,  // 4: braid.doctor.v1.Survey.rivals:type_name -> braid.doctor.v1.Rival
 	6,  // 5: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
-	28, // 6: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
-	10, // 7: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
-	13, // 8: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
-	13, // 9: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
-	14, // 10: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
-	15, // 11: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
-	16, // 12: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
-	17, // 13: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
-	18, // 14: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
-	19, // 15: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
-	29, // 16: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
-	12, // 17: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
-	30, // 18: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
-	24, // 19: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
-	9,  // 20: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
-	31, // 21: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
-	8,  // 22: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
+	30, // 6: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
+	12, // 7: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
+	15, // 8: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
+	15, // 9: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
+	16, // 10: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
+	17, // 11: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
+	18, // 12: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
+	19, // 13: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
+	20, // 14: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
+	21, // 15: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
+	31, // 16: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
+	14, // 17: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
+	32, // 18: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
+	26, // 19: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
+	11, // 20: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
+	33, // 21: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
+	10, // 22: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
 	3,  // 23: braid.doctor.v1.NodeReport.rivals:type_name -> braid.doctor.v1.Rival
-	7,  // 24: braid.doctor.v1.NodeReport.expiring_certificates:type_name -> braid.doctor.v1.Certificate
-	25, // 25: braid.doctor.v1.NodeReport.values:type_name -> braid.doctor.v1.NodeReport.ValuesEntry
-	11, // 26: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	11, // 27: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 28: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	26, // 29: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	22, // 30: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	23, // 31: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 32: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 33: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	33, // [33:34] is the sub-list for method output_type
-	32, // [32:33] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	9,  // 24: braid.doctor.v1.NodeReport.expiring_certificates:type_name -> braid.doctor.v1.Certificate
+	27, // 25: braid.doctor.v1.NodeReport.values:type_name -> braid.doctor.v1.NodeReport.ValuesEntry
+	7,  // 26: braid.doctor.v1.NodeReport.unusable_tls_files:type_name -> braid.doctor.v1.UnusableFile
+	8,  // 27: braid.doctor.v1.NodeReport.peer_trust:type_name -> braid.doctor.v1.PeerTrust
+	13, // 28: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	13, // 29: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 30: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	28, // 31: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	24, // 32: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	25, // 33: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 34: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 35: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	35, // [35:36] is the sub-list for method output_type
+	34, // [34:35] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_init() }
@@ -2371,14 +2517,15 @@ func file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_init() {
 	if File_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto != nil {
 		return
 	}
-	file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14].OneofWrappers = []any{}
+	file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5].OneofWrappers = []any{}
+	file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc), len(file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
