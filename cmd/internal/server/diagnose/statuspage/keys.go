@@ -4,6 +4,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"braid/cmd/internal/server/diagnose/usageview"
 )
 
 const (
@@ -31,6 +33,18 @@ func (s *snapshot) boundary(k []byte, partBytes int) *key {
 	}
 	split := characterStart(k, max(shared-leadBytes, 0))
 	return &key{Head: `"` + escape(k[:split], partBytes, `"…"`, ""), Tail: escape(k[split:], partBytes, `"…`, `"`)}
+}
+
+// parseKey reads what a user has typed, or has copied from the page with its quotes. Of a key that was shown with an
+// ellipsis, it returns the beginning.
+func parseKey(text string) ([]byte, error) {
+	trimmed := strings.TrimSpace(text)
+	quoted, err := strconv.QuotedPrefix(trimmed)
+	rest := trimmed[len(quoted):]
+	if err == nil && quoted[0] == '"' && (rest == "" || strings.HasPrefix(rest, "…")) {
+		text = quoted[1 : len(quoted)-1]
+	}
+	return usageview.ParsePrefix(text)
 }
 
 // escape writes at most limit bytes of a part, and then one of two endings.

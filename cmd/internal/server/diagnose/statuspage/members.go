@@ -15,13 +15,17 @@ type link struct {
 	URL  string `json:"url"`
 }
 
-// otherPages lists the other members that have reported, if a browser can use one of their client URLs.
+// otherPages lists the other members that have reported, if a browser can use one of their URLs.
 func (s *snapshot) otherPages(self uint64) (links []link) {
 	for _, m := range s.Members {
 		if m.Id == self || m.Report == nil {
 			continue
 		}
-		for _, text := range m.ClientUrls {
+		urls := m.ClientUrls
+		if m.Report.PageUrl != nil {
+			urls = []string{*m.Report.PageUrl}
+		}
+		for _, text := range urls {
 			u, err := url.Parse(text)
 			if err == nil && (u.Scheme == "http" || u.Scheme == "https") {
 				links = append(links, link{s.Name(m.Id), u.JoinPath("status/").String()})

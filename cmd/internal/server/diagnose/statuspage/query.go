@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
-	"braid/cmd/internal/server/diagnose/usageview"
 )
 
 // query selects the regions of a view.
@@ -46,7 +45,7 @@ func parseQuery(values url.Values) (query, error) {
 		return n
 	}
 	q.first, q.last, q.page = number("first"), number("last"), number("page")
-	prefix, err := usageview.ParsePrefix(values.Get("prefix"))
+	prefix, err := parseKey(values.Get("prefix"))
 	q.prefix = prefix
 	if values.Has("cached") {
 		q.maxAge = browseAge

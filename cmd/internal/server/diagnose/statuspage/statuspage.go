@@ -97,7 +97,7 @@ func (p *page) serveSurvey(w http.ResponseWriter, r *http.Request) {
 }
 
 func (p *page) serveUsage(w http.ResponseWriter, r *http.Request) {
-	prefix, prefixErr := usageview.ParsePrefix(r.URL.Query().Get("prefix"))
+	prefix, prefixErr := parseKey(r.URL.Query().Get("prefix"))
 	order, orderErr := usageview.ParseOrder(cmp.Or(r.URL.Query().Get("sort"), "size"))
 	if err := errors.Join(prefixErr, orderErr); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)

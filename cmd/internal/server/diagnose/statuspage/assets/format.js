@@ -26,8 +26,11 @@ export const ago = seconds => seconds < 120 ? `${seconds} s ago` : `${number(sec
 export const clock = (time, now) => time.toDateString() === now.toDateString() ? time.toLocaleTimeString() : time.toLocaleString();
 
 // keyCode shows a quoted key. Where it does not fit, the head gives way first, since the tail tells it from its neighbors.
-export const keyCode = ({head, tail}) =>
-  Object.assign(el('code', '', el('span', head.length > 8 ? 'head' : 'whole', head), el('span', 'tail', tail)), {title: head + tail});
+export function keyCode({head, tail}) {
+  const code = el('code', '', el('span', head.length > 8 ? 'head' : 'whole', head), el('span', 'tail', tail));
+  code.style.setProperty('--tail', `${[...tail].length}ch`);
+  return Object.assign(code, {title: head + tail});
+}
 
 // bound shows a region's start or end key, or a word if it has none.
 export const bound = (key, word) => key ? keyCode(key) : el('span', 'note', word);

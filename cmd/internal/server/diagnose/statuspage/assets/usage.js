@@ -5,7 +5,8 @@ import {patch} from './patch.js';
 
 let request, measured; // the prefix that was last asked for
 
-const link = (prefix, content) => Object.assign(el('button', '', content), {type: 'button', onclick: () => measure(prefix)});
+// A key's own quotes are escaped, or they could be taken for those of a copied key.
+const link = (prefix, content) => Object.assign(el('button', '', content), {type: 'button', onclick: () => measure(prefix.replaceAll('"', '\\"'))});
 
 // path links to the prefix's ancestors. An escape never contains a slash.
 function path(prefix) {
