@@ -57,6 +57,9 @@ func (im *Import) Run(ctx context.Context) error {
 		return fmt.Errorf("data directory %s holds etcd's files and a store without %s: bring that file back, or move %s and %s away to import etcd's files",
 			dir, datadir.IdentityFile, im.ownWAL(), datadir.StateDir)
 	}
+	if err := im.checkNotImported(); err != nil {
+		return err
+	}
 	if err := im.run(ctx); err != nil {
 		return fmt.Errorf("data directory %s was written by etcd and cannot be imported: %w", dir, err)
 	}
@@ -89,8 +92,12 @@ func (im *Import) checkUnchanged(r *datadir.Restored) error {
 		return nil
 	}
 	now, err := im.Dir.Fingerprint()
-	if err != nil || now == "" || now == r.EtcdFingerprint {
+	if err != nil || now == "" {
 		return err
+	}
+	if now == r.EtcdFingerprint {
+		im.noteImport(now) // an earlier release has left no note, nor has a crash
+		return nil
 	}
 	return fmt.Errorf("%s has changed since it was imported: %s", im.Dir.Database(), advice)
 }
@@ -142,6 +149,7 @@ func (im *Import) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	im.noteImport(res.EtcdFingerprint)
 	im.Logger.Info("imported etcd data directory; etcd's files are unchanged and no longer used", zap.String("path", im.Dir.Member()),
 		zap.Int64("revision", int64(res.Revision)), zap.Int64("keys", res.Keys), zap.Int64("leases", res.Leases),
 		zap.Bool("raise-revision", res.RaiseAbove > 0), zap.Bool("leases-renewable", !res.LeasesRetired), zap.Duration("took", time.Since(began)))
