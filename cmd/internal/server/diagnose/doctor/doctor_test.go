@@ -192,6 +192,11 @@ func findingCases() []findingCase {
 		{"malformed limit", "warning malformed-limit", func(s fixture) { s.node(2).IgnoredLimits = []string{`"/a": no slash`} }},
 		{"dropped audit records", "warning audit-records-dropped@n2", func(s fixture) { s.node(2).AuditLoss = &pb.AuditLoss{Records: 3, AgeSeconds: 60} }},
 		{"audit records dropped long ago", "healthy", func(s fixture) { s.node(2).AuditLoss = &pb.AuditLoss{Records: 3, AgeSeconds: 7200} }},
+		{"certificate without its key", "warning certificate-file@n2", func(s fixture) { s.node(2).UnusableTlsFiles = []*pb.UnusableFile{{Error: "a"}} }},
+		{"unreadable revocation list", "critical certificate-file@n2", func(s fixture) {
+			s.node(2).UnusableTlsFiles = []*pb.UnusableFile{{Error: "a"}, {Error: "b", Refusing: true}}
+		}},
+		{"old CA removed too early", "warning certificate-untrusted@n2", func(s fixture) { s.certify("b:b", "a:b", "b:b", "b:b", "b:b") }},
 		{"expiring certificate", "warning certificate-expiry@n2", func(s fixture) {
 			s.node(2).ExpiringCertificates = []*pb.Certificate{{Flag: "cert-file", Path: "/a", SecondsLeft: 3600}}
 		}},

@@ -162,7 +162,7 @@ var sections = []section{
 
 	{"Resources", []entry{{
 		code:    "alarm",
-		meaning: "The `NOSPACE` or `CORRUPT` alarm is raised for a member, so the cluster refuses writes.",
+		meaning: "The `NOSPACE` or `CORRUPT` alarm is raised for some members, so the cluster refuses writes.",
 		action:  "Follow the runbook for [NOSPACE](disk-space.md#recover-from-nospace) or [CORRUPT](corruption.md#the-corrupt-alarm).",
 	}, {
 		code:      "data-deleted",
@@ -191,7 +191,7 @@ var sections = []section{
 		action:    "Check whether the device or the CPU is saturated. Write less, or add members.",
 	}, {
 		code:      "quota-nearly-full",
-		meaning:   "A member is near its storage quota, at which it raises `NOSPACE`.",
+		meaning:   "Members are near their storage quotas, or over them. Once one of them has raised `NOSPACE`, the finding `alarm` lists them instead.",
 		threshold: percent(quotaShare) + " of `--quota-backend-bytes` is used.",
 		action:    "See what takes the space with `braid usage`. Then compact, delete keys, or raise the [quota](configuration.md#quota).",
 	}, {
@@ -218,6 +218,14 @@ var sections = []section{
 		meaning:   "A certificate of a member expires soon. The finding is critical once it has expired: open connections continue, but new ones fail. That of `--auto-tls` stays a warning, and files that no connection verifies are not checked.",
 		threshold: "The same as that of the [alert](alerts.md#availability) `BraidCertificateExpiring`.",
 		action:    "[Replace the file](security.md#certificates). New connections use it without a restart.",
+	}, {
+		code:    "certificate-file",
+		meaning: "A running member fails to reload a certificate, key or CA file. It keeps the previous content, but would not start again. An unreadable revocation list is critical, because new connections are refused.",
+		action:  "[Correct the file](security.md#certificates) before any restart. Replace a certificate and its key together.",
+	}, {
+		code:    "certificate-untrusted",
+		meaning: "A member's peer certificate does not come from a CA that its peers list, or its own CA file lacks theirs. Open connections continue, but new ones fail, so `braid store ok-to-stop` does not count it.",
+		action:  "Restart no member. Add the missing CA to `--peer-trusted-ca-file`, or [replace the certificate](security.md#certificates).",
 	}}},
 
 	{"Load", []entry{{
