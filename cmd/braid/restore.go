@@ -32,6 +32,7 @@ import (
 func restoreCommand() *cobra.Command {
 	o := restore.Options{Logger: zap.NewNop()}
 	var dir string
+	var markCompacted bool
 	var d destinationFlags
 	var point pointFlags
 	var prefix rewind.Options
@@ -63,6 +64,9 @@ divide the keys among several files.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.Bump < 0 {
 				return &config.UsageError{Msg: fmt.Sprintf("--bump-revision=%d: revisions cannot go back", o.Bump)}
+			}
+			if o.KeepRevision && (o.Bump != 0 || markCompacted) {
+				return &config.UsageError{Msg: "--keep-revision excludes --bump-revision and --mark-compacted"}
 			}
 			name, err := applyMemberFlags(member, &o)
 			if err == nil {
@@ -132,8 +136,8 @@ divide the keys among several files.`,
 		}}
 	f := c.Flags()
 	f.StringVar(&dir, "data-dir", "", "directory to make; it must not exist, or be empty (default <name>.braid)")
-	f.Int64Var(&o.Bump, "bump-revision", 0, "add exactly this amount to the revision, instead of raising it at the first start")
-	f.BoolVar(&o.Compacted, "mark-compacted", false, "with --bump-revision: mark all history as compacted, so that watchers list again")
+	f.Int64Var(&o.Bump, "bump-revision", 0, "raise the revision by at least this amount; it never starts lower than by default")
+	f.BoolVar(&markCompacted, "mark-compacted", false, "accepted for compatibility with etcdutl: every restore without --keep-revision compacts")
 	f.BoolVar(&o.KeepRevision, "keep-revision", false, "keep the revision and the history, and let clients renew their leases; only if no client has seen a later write")
 	f.BoolVar(&o.SkipHash, "skip-hash-check", false, "accept a file without a checksum, such as etcd's member/snap/db")
 	f.Bool("current-format", false, "ignored: every restore writes the current format")

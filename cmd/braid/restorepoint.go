@@ -84,8 +84,6 @@ func (f *pointFlags) parse(o *restore.Options) (err error) {
 		return errors.New("--to-revision, --to-time, --to-position and --list exclude each other")
 	case f.list && (f.target != repository.Target{} || o.KeepRevision):
 		return errors.New("--list shows all timelines, and takes no --timeline, --from-full or --keep-revision")
-	case o.KeepRevision && (o.Bump != 0 || o.Compacted):
-		return errors.New("--keep-revision excludes --bump-revision and --mark-compacted")
 	case f.set.Changed("to-time"):
 		if f.target.Time, f.relative, err = notation.ParseTime(f.time, time.Now()); err != nil {
 			return fmt.Errorf("--to-time=%q: %w", f.time, err)

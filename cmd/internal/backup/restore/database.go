@@ -53,9 +53,6 @@ func readDatabase(ctx context.Context, db *bbolt.DB, staging string, o Options, 
 		if err := res.allowForLoss(o, c.Revision); err != nil {
 			return err
 		}
-		if c.Bumped { // the operator has chosen the revision
-			res.RaiseAbove = 0
-		}
 		return res.fill(staging, o, func(w *Writer) error { return copyDatabase(ctx, c, w, o, res) })
 	})
 }

@@ -67,7 +67,7 @@ func checkFixture(t *testing.T, dir string, want *pb.RangeResponse, bump int64) 
 	r, err := datadir.ReadRestored(dir)
 	check(t, err)
 	floor := mvcc.Revision(5)
-	if r.RaiseAbove > 0 || bump > 0 {
+	if r.RaiseAbove > 0 {
 		floor = r.Revision
 	}
 	if int64(r.Revision) != want.Header.Revision+bump || r.Floor != floor {
@@ -164,8 +164,8 @@ func TestEtcdReleases(t *testing.T) {
 				t.Errorf("the cluster would not raise its revision: %+v", a.Origin)
 			}
 			if version != "3.4" {
-				if r := checkImport(t, importOf(dir, "bumped"), want, 50); r.RaiseAbove != 0 {
-					t.Errorf("after etcdutl's --bump-revision, the cluster would raise its revision again: %+v", r.Origin)
+				if r := checkImport(t, importOf(dir, "bumped"), want, 50); r.RaiseAbove != r.Revision {
+					t.Errorf("after etcdutl's --bump-revision, the cluster would not raise its revision: %+v", r.Origin)
 				}
 			}
 		})

@@ -22,7 +22,6 @@ var ErrUnknownUsers = errors.New("the users at the target are unknown")
 // RunPoint makes a data directory from a point of a continuous backup. Only with Options.KeepRevision does it restore the
 // history since the full backup.
 func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir string, o Options) (*Result, error) {
-	o.Compacted = !o.KeepRevision
 	return run(dir, func() (*Result, error) {
 		b, err := r.OpenFull(ctx, p.Full)
 		if err != nil {

@@ -35,11 +35,8 @@ import (
 
 // Options are what may be asked for beside the file.
 type Options struct {
-	// By default the cluster raises its revision at its first start, and compacts there. Bump replaces that: it is added
-	// to the revision, and Compacted makes all history below the result count as compacted. They are etcd's
-	// --bump-revision and --mark-compacted.
-	Bump      int64
-	Compacted bool
+	// Bump is etcd's --bump-revision. It is added to the revision, above which the cluster raises it at its first start.
+	Bump int64
 	// KeepRevision says that no write is lost, as in a migration. The revision and the history stay, and leases can be renewed.
 	KeepRevision bool
 	// AcceptUnknownUsers lets RunPoint restore users that may admit more clients than the source did.

@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -116,30 +117,34 @@ func TestHistory(t *testing.T) {
 	if _, err := Run(t.Context(), file, dir, o); err == nil || !strings.Contains(err.Error(), "not empty") {
 		t.Errorf("into a directory that has something: %v", err)
 	}
-	o.KeepRevision, o.Bump, o.Compacted = false, 100, true
+	o.KeepRevision, o.Bump = false, 100
 	if res, err := Run(t.Context(), file, filepath.Join(t.TempDir(), "bumped"), o); err != nil || res.Revision != 108 || res.Floor != 108 {
 		t.Errorf("with a higher revision: %+v, %v", res, err)
 	}
 }
 
-func TestOnlyAnUnsafeBumpWarns(t *testing.T) {
+func TestBumpIsAMinimum(t *testing.T) {
 	const from = 8
-	for _, tt := range []struct {
-		o      Options
-		newest mvcc.Revision
-		want   string
-	}{
-		{Options{}, from + 200, ""},
-		{Options{KeepRevision: true}, from + 200, ""},
-		{Options{Bump: 100, Compacted: true}, from, ""},
-		{Options{Bump: 100}, from, "add --mark-compacted"},
-		{Options{Bump: 100, Compacted: true}, from + 200, "is not above 208"},
-	} {
+	now := time.Now()
+	start := func(o Options, newest mvcc.Revision) pdpb.Restored {
 		var res Result
 		res.Revision = from
-		check(t, res.allowForLoss(tt.o, tt.newest))
-		if got := strings.Join(res.Warnings, "; "); !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
-			t.Errorf("%+v with revisions through %d: got %q, want %q", tt.o, tt.newest, got, tt.want)
+		check(t, res.allowForLoss(o, newest))
+		if lossy := !o.KeepRevision; res.LeasesRetired != lossy || (res.Term > 0) != lossy {
+			t.Errorf("%+v: retired leases %t, term %d", o, res.LeasesRetired, res.Term)
+		}
+		return Bootstrap(&res.Restored, pdpb.MultiGroup, now)
+	}
+	for _, newest := range []mvcc.Revision{from, from + 200, 1 << 50} {
+		usual := start(Options{}, newest).Revision
+		for _, bump := range []int64{1, 1_000_000_000, 1 << 52} {
+			got := start(Options{Bump: bump}, newest)
+			if got.Revision < max(usual, from+mvcc.Revision(bump)) || got.Floor != got.Revision {
+				t.Errorf("a bump of %d starts at %+v, and the default at %d", bump, got, usual)
+			}
+		}
+		if got := start(Options{KeepRevision: true}, newest); got.Revision != from {
+			t.Errorf("the kept revision is %d", got.Revision)
 		}
 	}
 }

@@ -27,17 +27,8 @@ func (res *Result) allowForLoss(o Options, newest mvcc.Revision) error {
 	res.LeasesRetired = true
 	res.distinguish("retired leases")
 	res.Revision += bump
-	if o.Compacted || bump == 0 {
-		res.Floor = res.Revision
-	}
-	switch {
-	case bump == 0:
-		res.RaiseAbove = newest
-	case res.Revision <= newest:
-		res.warn("revision %d is not above %d, which clients may have seen, so their watches would miss changes; leave out --bump-revision", res.Revision, newest)
-	case !o.Compacted:
-		res.warn("clients can resume their watches, and keep cached data that this cluster lacks; add --mark-compacted, or leave out --bump-revision")
-	}
+	// A bump is only a minimum: clients may have seen the raised revision of an earlier restore, of which a backup has no trace.
+	res.Floor, res.RaiseAbove = res.Revision, max(newest, res.Revision)
 	return nil
 }
 

@@ -25,8 +25,6 @@ var SettingBuckets = []string{"alarm", "auth", "authRoles", "authUsers"}
 type Content struct {
 	// Revision is the newest revision, and Floor the compaction revision or -1.
 	Revision, Floor mvcc.Revision
-	// Bumped says that etcdutl's --bump-revision has set both, and that no etcd has run on the database since.
-	Bumped bool
 
 	tx   *bbolt.Tx
 	keys *bbolt.Bucket
@@ -44,7 +42,6 @@ func ReadTx(tx *bbolt.Tx, read func(*Content) error) error {
 	if c.keys == nil {
 		return errors.New("the file has no keys of an etcd 3")
 	}
-	var marker mvcc.Revision // of a last record without a key
 	if k, value := c.keys.Cursor().Last(); k != nil {
 		v, err := version(k, value)
 		if err != nil {
@@ -54,14 +51,9 @@ func ReadTx(tx *bbolt.Tx, read func(*Content) error) error {
 			return fmt.Errorf("the file is damaged: %x is no revision", k)
 		}
 		c.Revision = max(c.Revision, v.Mod)
-		if len(v.Key) == 0 {
-			marker = v.Mod
-		}
 	}
-	scheduled, finished := metaRevision(tx, "scheduledCompactRev"), metaRevision(tx, "finishedCompactRev")
-	c.Floor = max(scheduled, finished)
+	c.Floor = max(metaRevision(tx, "scheduledCompactRev"), metaRevision(tx, "finishedCompactRev"))
 	c.Revision = max(c.Revision, c.Floor)
-	c.Bumped = marker > 0 && marker == scheduled && finished < scheduled // etcd finishes that compaction when it starts
 	return read(c)
 }
 

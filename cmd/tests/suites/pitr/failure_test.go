@@ -116,7 +116,7 @@ func TestSourceIsRaisedWithoutCompaction(t *testing.T) {
 	b := r.backup(source).await(source.put("k", "old"))
 	oneOff.run("backup", "--endpoints", source.Endpoints()[0])
 	source.wipe()
-	oneOff.run("restore", "--bump-revision=1000", "--data-dir", source.Nodes[0].DataDir())
+	bounds.Run(t, tc.ExactBumper(t), "restore", oneOff.location, "--bump-revision=1000", "--data-dir", source.Nodes[0].DataDir()).Succeeds()
 	raised := source.start().put("n", "new")
 	b.exits(1, "skips revision")
 	r.refuses("skips revision", "backup", continuous(source)...)

@@ -200,8 +200,9 @@ func TestSecondRestoreIsAboveTheFirst(t *testing.T) {
 		t.Errorf("restored revision %d, and clients have seen %d", got, seen)
 	}
 	r.backup(first, "--new-timeline").await(seen).stop()
-	out := r.run("restore", toRevision(early), "--timeline=1", "--bump-revision=1000000000", "--data-dir", filepath.Join(t.TempDir(), "data"))
-	if !strings.Contains(out, fmt.Sprint("is not above ", seen)) {
-		t.Errorf("a restore with too small a bump printed %q", out)
+	third := newBraid(t, 1)
+	r.run("restore", toRevision(early), "--timeline=1", "--bump-revision=1000000000", "--data-dir", third.Nodes[0].DataDir())
+	if got := third.start().revision(); got <= seen {
+		t.Errorf("a small bump restored revision %d, and clients have seen %d", got, seen)
 	}
 }

@@ -60,7 +60,7 @@ func TestEtcdutlRestore(t *testing.T) {
 				tc.Must(t, err)
 				members, err := c.MemberList(t.Context())
 				tc.Must(t, err)
-				raised := tt.bin != etcd && tt.bump == 0 // at its first start
+				raised := tt.bin != etcd // at its first start
 				if got.Header.Revision < 102+tt.bump || (got.Header.Revision > 102+tt.bump) != raised || len(got.Kvs) != 1 || len(members.Members) != tt.members {
 					t.Errorf("%s has %v at revision %d, and members %v", n.Name, got.Kvs, got.Header.Revision, members.Members)
 				}

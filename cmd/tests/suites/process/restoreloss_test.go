@@ -133,19 +133,25 @@ func TestClientsNoticeARestore(t *testing.T) {
 		name, source string
 		members      int
 		flags        []string
+		bump         uint64
 	}{
-		{"snapshot", l.snapshot, 3, []string{"--region-split-keys=m"}},
-		{"backup", l.backup, 1, nil},
-		{"single group", l.snapshot, 3, []string{"--single-group"}},
-		{"etcdutl", "", 1, nil},
+		{"snapshot", l.snapshot, 3, []string{"--region-split-keys=m"}, 0},
+		{"backup", l.backup, 1, nil, 0},
+		{"single group", l.snapshot, 3, []string{"--single-group"}, 0},
+		{"etcdutl", "", 1, nil, 0},
+		{"bump", l.snapshot, 1, nil, 1_000_000_000},
+		{"single group with a bump", l.backup, 1, []string{"--single-group"}, 1_000_000_000},
+		{"etcdutl with a bump", "", 1, nil, 1_000_000_000},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			c := tc.New(t, bounds, tc.Braid(t), tt.members, tt.flags...)
 			if n := c.Nodes[0]; tt.source == "" {
 				tc.Must(t, etcdutl.NewV3(zap.NewNop()).Restore(etcdutl.RestoreConfig{
 					SnapshotPath: l.snapshot, Name: n.Name, OutputDataDir: n.DataDir(), PeerURLs: []string{n.PeerURL()},
-					InitialCluster: n.InitialCluster, InitialClusterToken: "restored",
+					InitialCluster: n.InitialCluster, InitialClusterToken: "restored", RevisionBump: tt.bump, MarkCompacted: tt.bump > 0,
 				}))
+			} else if tt.bump > 0 {
+				restoreAll(c, tt.source, fmt.Sprint("--bump-revision=", tt.bump), "--mark-compacted")
 			} else {
 				restoreAll(c, tt.source)
 			}
@@ -177,19 +183,12 @@ func TestLateFounderDoesNotRaiseAgain(t *testing.T) {
 	}
 }
 
-func TestRestoreFlagsReplaceTheRaise(t *testing.T) {
+func TestKeepRevisionIsExact(t *testing.T) {
 	l := loseCluster(t)
-	for _, tt := range []struct {
-		source, flags string
-		bump, ttl     int64
-	}{
-		{l.snapshot, "--keep-revision", 0, sessionTTL},
-		{l.backup, "--keep-revision", 0, sessionTTL},
-		{l.snapshot, "--bump-revision=1000 --mark-compacted", 1000, 0},
-	} {
-		c := restoreAll(tc.New(t, bounds, tc.Braid(t), 1), tt.source, strings.Fields(tt.flags)...).StartAll()
-		if rev, ttl := revisionOf(c, c.Nodes[0]), renewal(c, c.Nodes[0], l.session); rev != l.saved+tt.bump || ttl != tt.ttl {
-			t.Errorf("%s with %s: revision %d and TTL %d, want %d and %d", filepath.Base(tt.source), tt.flags, rev, ttl, l.saved+tt.bump, tt.ttl)
+	for _, source := range []string{l.snapshot, l.backup} {
+		c := restoreAll(tc.New(t, bounds, tc.Braid(t), 1), source, "--keep-revision").StartAll()
+		if rev, ttl := revisionOf(c, c.Nodes[0]), renewal(c, c.Nodes[0], l.session); rev != l.saved || ttl != sessionTTL {
+			t.Errorf("%s: revision %d and TTL %d, want %d and %d", filepath.Base(source), rev, ttl, l.saved, sessionTTL)
 		}
 		c.KillNodes(c.Nodes...)
 	}

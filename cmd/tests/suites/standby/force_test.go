@@ -33,7 +33,7 @@ func TestForceAboveRaisedSource(t *testing.T) {
 			s.KillNodes(s.Nodes...)
 			source.KillNodes(n)
 			tc.Must(t, os.RemoveAll(n.DataDir()))
-			bounds.Run(t, tc.Braid(t), append([]string{"restore", backup, "--data-dir=" + n.DataDir(), "--name=" + n.Name, "--initial-cluster=" + n.InitialCluster,
+			bounds.Run(t, tc.ExactBumper(t), append([]string{"restore", backup, "--data-dir=" + n.DataDir(), "--name=" + n.Name, "--initial-cluster=" + n.InitialCluster,
 				"--bump-revision=3000000000"}, flags...)...).Succeeds()
 			source.StartNodes(n)
 			seen := source.put("b", "")
