@@ -306,10 +306,10 @@ func TestRestorePrefix(t *testing.T) {
 	expect(want)
 
 	// A neighbour of a prefix without its slash is spared even if it changes only after the plan.
-	run(s, exitOK, "restored and verified", "--yes --prefix /a0")
-	run(s, exitOK, "restored and verified", "--yes --prefix /a.")
+	run(s, exitOK, "restored and verified", "--yes --include-siblings --prefix /a0")
+	run(s, exitOK, "restored and verified", "--yes --include-siblings --prefix /a.")
 	for _, neighbours := range []string{"/a1", "/a2", "/a3", "/a4", "/a5", "/a6", "/a7", "/a8", "/a9"} {
-		runLine(fmt.Sprintf("restore %s --yes --prefix %s --to-revision %d --endpoints %s", dir, neighbours, target, s.url)) // some have no keys
+		runLine(fmt.Sprintf("restore %s --yes --include-siblings --prefix %s --to-revision %d --endpoints %s", dir, neighbours, target, s.url)) // some have no keys
 	}
 	prefix = "/a"
 	s.ok(withFault(ctx, once("/a/k", func(send func() error) error { s.put("/ab/x", "x"); return send() })))

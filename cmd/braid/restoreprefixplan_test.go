@@ -253,6 +253,33 @@ func TestRestorePrefixSparesSiblings(t *testing.T) {
 	b.restore("--prefix /tenants/a", exitOK, "0 to create, 0 to update, 0 to delete")
 }
 
+func TestRestorePrefixThatNamesAKey(t *testing.T) {
+	t.Parallel()
+	s := startSharedNode(t)
+	for _, key := range []string{"/namespaces/shop", "/namespaces/shop2", "user-1"} {
+		s.put(key, "old")
+	}
+	b := s.backUp()
+	s.ok(s.Delete(t.Context(), "/namespaces/shop"))
+	for _, key := range []string{"/namespaces/shopping", "/namespaces/shop2", "/namespaces/newer", "user-10"} {
+		s.put(key, "new")
+	}
+	b.refused("--prefix /namespaces/shop", `would also change "/namespaces/shop2"`, "--exclude-siblings", "--include-siblings")
+	b.refused("--prefix /namespaces/new", `would also change "/namespaces/newer"`) // neither then nor now a key
+	b.refused("--prefix user-1", `would also change "user-10"`)
+	b.refused("--prefix /namespaces/new --exclude-siblings", "no key has the prefix")
+	b.restore("--prefix user-1 --include-siblings --exclude-siblings", exitUsage, "exclude each other")
+
+	b.restore("--prefix /namespaces/shop --exclude-siblings --yes", exitOK, "had 1 key then: 1 to create, 0 to update, 0 to delete", "restored and verified")
+	for key, want := range map[string]string{"/namespaces/shop": "old", "/namespaces/shop2": "new", "/namespaces/shopping": "new"} {
+		if got, err := s.Get(t.Context(), key); err != nil || got.Count != 1 || string(got.Kvs[0].Value) != want {
+			t.Errorf("%s is %v, %v; want %q", key, got, err, want)
+		}
+	}
+	b.restore("--prefix /namespaces/shop --include-siblings --yes", exitOK, "0 to create, 1 to update, 1 to delete", "restored and verified")
+	b.restore("--prefix user- --yes", exitOK, "0 to create, 0 to update, 1 to delete", "restored and verified")
+}
+
 func TestRestorePrefixLeavesOtherLeasesAlone(t *testing.T) {
 	t.Parallel()
 	s, ctx := startSharedNode(t, "--bcrypt-cost=4"), t.Context()

@@ -56,7 +56,9 @@ func (j *job) compare(ctx context.Context, conn *grpc.ClientConn, from []byte, r
 		if err != nil {
 			return err
 		}
-		done++
+		if !j.scope.excludes(want.Key) {
+			done++
+		}
 		report(done, j.keys)
 		if bytes.Compare(want.Key, from) < 0 {
 			continue

@@ -23,14 +23,15 @@ import (
 
 // Options say what to restore. Out receives the plan, and Log the progress and the question that Confirm waits for.
 type Options struct {
-	Prefix                               string
-	Target                               repository.Target
-	DryRun, Yes, AcceptOtherCluster      bool
-	IncludeSiblings, AcceptLowerRevision bool
-	ListQuotas                           func(context.Context, *grpc.ClientConn) (Quotas, error)
-	Out, Log                             io.Writer
-	Confirm                              func() bool
-	Progress                             func(log io.Writer, step string) (report func(done, total int64), finish func())
+	Prefix                           string
+	Target                           repository.Target
+	DryRun, Yes, AcceptOtherCluster  bool
+	IncludeSiblings, ExcludeSiblings bool
+	AcceptLowerRevision              bool
+	ListQuotas                       func(context.Context, *grpc.ClientConn) (Quotas, error)
+	Out, Log                         io.Writer
+	Confirm                          func() bool
+	Progress                         func(log io.Writer, step string) (report func(done, total int64), finish func())
 }
 
 // Result names the target, and counts the differences that were found before the first write.
@@ -114,7 +115,7 @@ func (o *Options) checkRevision(head mvcc.Revision, c *repository.Catalog, p rep
 func newJob(o Options, cluster *changes.Source, p repository.Point, sameHistory bool) *job {
 	return &job{
 		Options: o, cluster: cluster, end: []byte(clientv3.GetPrefixRangeEnd(o.Prefix)), target: extsort.Sorter{Dir: os.TempDir()}, opsMax: batchOpsMax,
-		scope:      scope{prefix: o.Prefix},
+		scope:      newScope(o),
 		overwrites: overwrites{out: o.Out, pending: map[string]int64{}},
 		leases: leases{
 			prefix: o.Prefix, point: p, sameHistory: sameHistory, out: o.Out,
