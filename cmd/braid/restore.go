@@ -68,7 +68,8 @@ divide the keys among several files.`,
 			if o.KeepRevision && (o.Bump != 0 || markCompacted) {
 				return &config.UsageError{Msg: "--keep-revision excludes --bump-revision and --mark-compacted"}
 			}
-			name, err := applyMemberFlags(member, &o)
+			dir = cmp.Or(dir, member.Lookup("name").Value.String()+".braid")
+			err := applyMemberFlags(member, dir, &o)
 			if err == nil {
 				err = cmp.Or(snapshot.Parse(cmd.Flags(), usageview.ParsePrefix), prefix.Check(cmd), point.parse(&o))
 			}
@@ -84,7 +85,6 @@ divide the keys among several files.`,
 			if err != nil {
 				return err
 			}
-			dir = cmp.Or(dir, name+".braid")
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
 			repo, err := openRepository(ctx, source)
@@ -228,9 +228,9 @@ func ignoredReplicas(o *restore.Options, r *restore.Result) bool {
 	return o.Replicas < len(o.Cluster.Founders) || o.Replicas != config.Default().RegionReplicas
 }
 
-// applyMemberFlags parses the flags as a node does, and returns the member's name.
-func applyMemberFlags(flags *pflag.FlagSet, o *restore.Options) (string, error) {
-	var args []string
+// applyMemberFlags parses the flags as a node on dir does.
+func applyMemberFlags(flags *pflag.FlagSet, dir string, o *restore.Options) error {
+	args := []string{"--data-dir=" + dir}
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Changed {
 			args = append(args, "--"+f.Name+"="+f.Value.String())
@@ -238,23 +238,23 @@ func applyMemberFlags(flags *pflag.FlagSet, o *restore.Options) (string, error) 
 	})
 	parsed, err := config.Parse(args, nil)
 	if err != nil {
-		return "", err
+		return err
 	}
 	cfg := parsed.Config
 	if o.SplitKeys = cfg.SplitKeys; cfg.SingleGroup && len(o.SplitKeys) > 0 {
-		return "", errors.New("--single-group and --region-split-keys exclude each other: one group holds all keys")
+		return errors.New("--single-group and --region-split-keys exclude each other: one group holds all keys")
 	}
 	if !flags.Changed("initial-cluster") {
 		if flags.Changed("region-replicas") {
-			return "", errors.New("--region-replicas needs --initial-cluster")
+			return errors.New("--region-replicas needs --initial-cluster")
 		}
-		return cfg.Name, nil
+		return nil
 	}
 	if own, listed := cfg.InitialCluster[cfg.Name]; listed && !flags.Changed("initial-advertise-peer-urls") {
 		cfg.InitialAdvertisePeerURLs = own
 	}
 	if err := cfg.Validate(); err != nil {
-		return "", err
+		return err
 	}
 	o.Cluster = &datadir.InitialCluster{ID: cfg.ClusterID(), Self: raftid.StoreID(cfg.MemberID())}
 	for _, m := range cfg.Members() {
@@ -263,5 +263,5 @@ func applyMemberFlags(flags *pflag.FlagSet, o *restore.Options) (string, error) 
 	if !cfg.SingleGroup {
 		o.Replicas = cfg.RegionReplicas
 	}
-	return cfg.Name, nil
+	return nil
 }

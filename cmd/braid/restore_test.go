@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -70,6 +71,19 @@ func TestRestoreFlags(t *testing.T) {
 	}
 	if r, err := datadir.ReadRestored("alone.braid"); err != nil || fmt.Sprintf("%q", r.SplitKeys) != `["\x01" "m"]` {
 		t.Errorf("recorded %+v, %v; want two split keys", r, err)
+	}
+}
+
+func TestRestoreBesideEtcdsDefaultDirectory(t *testing.T) {
+	dir, _ := etcdfixture.Unpack(t, "3.7")
+	t.Chdir(dir)
+	if err := os.Rename("killed", "default.etcd"); err != nil {
+		t.Fatal(err)
+	}
+	for args, want := range map[string]string{"restore snapshot.db --data-dir x": "into x", "restore snapshot.db": "into default.braid"} {
+		if status, stdout, stderr := runLine(args); status != exitOK || !strings.Contains(stdout, want) {
+			t.Errorf("%s: status %d, %q, %q", args, status, stdout, stderr)
+		}
 	}
 }
 
