@@ -72,10 +72,12 @@ func (e *Engine) detectCorruption(po *pebble.Options) {
 			otherError(err)
 		}
 	}
+	reads := &readGuard{FS: po.FS}
 	events.DataCorruption = func(i pebble.DataCorruptionInfo) {
+		reads.noteFailure(i.Path, i.Details)
 		e.corrupt(fmt.Errorf("engine: damaged file %s: %w", i.Path, i.Details))
 	}
-	guard := &blobGuard{FS: po.FS, onCorrupt: e.corrupt}
+	guard := &blobGuard{FS: reads, onCorrupt: e.corrupt}
 	po.FS = guard
 	events.BlobFileRewriteBegin = func(i pebble.BlobFileRewriteInfo) {
 		guard.beginRewrite(guard.PathJoin(e.o.Dir, i.Input.DiskFileNum.String()+blobSuffix))
