@@ -239,6 +239,14 @@ func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
 	return nil
 }
 
+// commitReplacing is commit for a batch that deletes or overwrites what others may be reading. Pebble 2.1.7 can flush a
+// batch before it is visible, and then drops what the batch replaces, so that reads find older data or none. A Pebble
+// snapshot keeps that data. It costs a search for LSM compactions, which plain puts of versions do not need.
+func (e *Engine) commitReplacing(b *pebble.Batch, delta totals, maxMod int64) error {
+	visible := e.db.NewSnapshot()
+	return errors.Join(e.commit(b, delta, maxMod), visible.Close())
+}
+
 // Close implements mvcc.Batch.
 func (b *batch) Close() error {
 	if b.b == nil {

@@ -128,6 +128,9 @@ func (b *batch) commitCounted() error {
 		if err := putCounts(b.b, records); err != nil {
 			return err
 		}
+		if b.parts[partRecords] != nil {
+			return b.e.commitReplacing(b.b, b.delta, b.lastMod)
+		}
 		return b.e.commit(b.b, b.delta, b.lastMod)
 	})
 }

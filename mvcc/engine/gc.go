@@ -176,7 +176,7 @@ func (c *gcChunk) collect(walk gcWalk, cursor []byte) (next []byte, err error) {
 		return next, nil
 	}
 	c.written = c.b.Len()
-	if err := c.e.commit(c.b, totals{bytes: -c.bytes}, 0); err != nil {
+	if err := c.e.commitReplacing(c.b, totals{bytes: -c.bytes}, 0); err != nil {
 		return nil, err
 	}
 	return next, nil

@@ -124,7 +124,7 @@ func (e *Engine) Migrate() (rewritten int64, err error) {
 	if s.rewritten > 0 && run.abandonLocked([]mvcc.GCRange{{Span: s.span}}) {
 		return 0, ErrBusy
 	}
-	if err := e.commit(s.b, totals{}, 0); err != nil {
+	if err := e.commitReplacing(s.b, totals{}, 0); err != nil {
 		return 0, err
 	}
 	m.set(s.next, s.passed)
