@@ -10,6 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	etcdauth "go.etcd.io/etcd/server/v3/auth"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"braid/gateway/keepalive"
 	"braid/leasesvc"
@@ -21,7 +23,8 @@ import (
 // Leases executes requests on leases. *leasesvc.Service is one.
 type Leases interface {
 	Grant(ctx context.Context, id, ttl int64) (gotID, gotTTL int64, rev mvcc.Revision, err error)
-	Revoke(ctx context.Context, id int64) (mvcc.Revision, error)
+	Revoke(ctx context.Context, id int64, grant uint64) (mvcc.Revision, error)
+	RetiredGrant(ctx context.Context, id int64) (uint64, error)
 	TimeToLive(ctx context.Context, id int64, keys bool) (leasesvc.Info, mvcc.Revision, error)
 	List(ctx context.Context) ([]int64, mvcc.Revision, error)
 	Renew(ctx context.Context, id int64) (ttl int64, err error)
@@ -62,7 +65,14 @@ func (l *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest)
 	if req.TTL > leaseTTLMax {
 		return nil, rpctypes.ErrGRPCLeaseTTLTooLarge
 	}
-	id, ttl, rev, err := l.s.cfg.Leases.Grant(l.s.permit(ctx, all(asks.known, asks.room)), req.ID, req.TTL)
+	permitted := l.s.permit(ctx, all(asks.known, asks.room))
+	id, ttl, rev, err := l.s.cfg.Leases.Grant(permitted, req.ID, req.TTL)
+	if errors.Is(err, errLeaseExists) {
+		err = l.revokeRetired(ctx, req.ID)
+		if err == nil {
+			id, ttl, rev, err = l.s.cfg.Leases.Grant(permitted, req.ID, req.TTL)
+		}
+	}
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -75,23 +85,31 @@ func (l *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 	if err := callOf(ctx).admitLeaseWrite(req.ID); err != nil {
 		return nil, err
 	}
+	rev, err := l.revoke(ctx, req.ID, 0)
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	return &pb.LeaseRevokeResponse{Header: l.s.header.at(rev)}, nil
+}
+
+// revoke ends a lease if the caller may delete its keys. A grant other than 0 names the one that is meant.
+func (l *leaseServer) revoke(ctx context.Context, id int64, grant uint64) (mvcc.Revision, error) {
 	// Who may do everything need not wait for a look at the keys.
 	var rev mvcc.Revision
 	err := l.s.check(ctx, asks.admin)
 	if !errors.Is(err, etcdauth.ErrPermissionDenied) { // the router confirms other refusals
-		rev, err = l.s.cfg.Leases.Revoke(l.s.permit(ctx, all(asks.known, asks.sound, asks.admin)), req.ID)
+		rev, err = l.s.cfg.Leases.Revoke(l.s.permit(ctx, all(asks.known, asks.sound, asks.admin)), id, grant)
 	}
 	if errors.Is(err, etcdauth.ErrPermissionDenied) {
 		ctx := router.WithKeysPermit(l.s.permit(ctx, all(asks.known, asks.sound)), func(keys [][]byte) router.Permit {
 			return l.s.permitIf(all(asks.known, asks.sound, func(a asks) error { return a.attached(keys, authpb.Permission_WRITE) }))
 		})
-		rev, err = l.s.cfg.Leases.Revoke(ctx, req.ID)
+		rev, err = l.s.cfg.Leases.Revoke(ctx, id, grant)
 	}
-	if err != nil {
-		return nil, toStatus(err)
+	if err == nil {
+		l.s.metrics.leases.revoked.Add(1)
 	}
-	l.s.metrics.leases.revoked.Add(1)
-	return &pb.LeaseRevokeResponse{Header: l.s.header.at(rev)}, nil
+	return rev, err
 }
 
 func (l *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
@@ -115,8 +133,13 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLi
 	if err := l.s.check(ctx, func(a asks) error { return a.attached(info.Keys, authpb.Permission_READ) }); err != nil {
 		return nil, toStatus(err)
 	}
-	return &pb.LeaseTimeToLiveResponse{Header: l.s.header.at(rev), ID: req.ID, GrantedTTL: info.TTL,
-		TTL: int64(info.Remaining.Seconds()), Keys: info.Keys}, nil
+	resp := &pb.LeaseTimeToLiveResponse{Header: l.s.header.at(rev), ID: req.ID, GrantedTTL: info.TTL,
+		TTL: int64(info.Remaining.Seconds()), Keys: info.Keys}
+	if info.Retired {
+		resp.TTL = -1 // etcd's value for an expired lease
+		return resp, grpc.SetHeader(ctx, metadata.Pairs(RetiredLeaseHeader, "true"))
+	}
+	return resp, nil
 }
 
 func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {

@@ -57,7 +57,7 @@ func (s *Server) registerLocks(to grpc.ServiceRegistrar) error {
 	if err != nil {
 		return fmt.Errorf("gateway: client of the lock service: %w", err)
 	}
-	cfg := locks.Config{KV: c, Lease: c, Watcher: c, Logger: s.cfg.Logger, ForCleanup: s.cfg.Auth.ForwardCleanup}
+	cfg := locks.Config{KV: c, Lease: c, Watcher: c, Logger: s.cfg.Logger, ForCleanup: s.cfg.Auth.ForwardCleanup, CheckLease: s.refuseRetired}
 	s.locks = &lockServices{locks.New(cfg), c}
 	v3lockpb.RegisterLockServer(to, s.locks)
 	v3electionpb.RegisterElectionServer(to, s.locks)

@@ -52,6 +52,8 @@ func (emptyHistory) Events(context.Context, mvcc.Revision, mvcc.Revision, []mvcc
 // absentLeases has the methods that the gateway calls whatever its clients do. Tests add those that they need.
 type absentLeases struct{ gateway.Leases }
 
+func (absentLeases) RetiredGrant(context.Context, int64) (uint64, error) { return 0, nil }
+
 func (absentLeases) Region(int64) pdpb.RegionID { return 0 }
 func (absentLeases) Stats() leasesvc.Stats      { return leasesvc.Stats{} }
 

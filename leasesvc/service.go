@@ -19,8 +19,8 @@ import (
 // Store executes what has a place in the order. All methods may be called from any goroutine.
 type Store interface {
 	LeaseGrant(ctx context.Context, id, ttl int64) (mvcc.Revision, error)
-	// LeaseRevoke ends a lease.
-	LeaseRevoke(ctx context.Context, id int64) (mvcc.Revision, error)
+	// LeaseRevokeGrant ends one grant of a lease, or any with 0.
+	LeaseRevokeGrant(ctx context.Context, id int64, grant uint64) (mvcc.Revision, error)
 	// LeaseExpire ends leases whose records lie in one region as that term's leader; those that have
 	// ended are none of its errors. What they have left is not looked at. spans, of which the result does
 	// not depend, are those of other regions in which they may have keys, as far as is known.
@@ -406,9 +406,18 @@ func (s *Service) grant(ctx context.Context, id, ttl int64) (mvcc.Revision, erro
 	return rev, err
 }
 
-// Revoke ends a lease and deletes its keys.
-func (s *Service) Revoke(ctx context.Context, id int64) (mvcc.Revision, error) {
-	return s.cfg.Store.LeaseRevoke(ctx, id)
+// Revoke ends a lease and deletes its keys. With a grant other than 0, it ends only that one (L7).
+func (s *Service) Revoke(ctx context.Context, id int64, grant uint64) (mvcc.Revision, error) {
+	return s.cfg.Store.LeaseRevokeGrant(ctx, id, grant)
+}
+
+// RetiredGrant returns the grant of a retired lease (L16), or 0 if the id has another lease or none.
+func (s *Service) RetiredGrant(ctx context.Context, id int64) (uint64, error) {
+	rec, _, _, err := s.cfg.Store.LeaseLook(ctx, id, false)
+	if err != nil || rec == nil || !rec.Retired() {
+		return 0, err
+	}
+	return rec.Grant, nil
 }
 
 // Info is what is known of a lease.
@@ -416,6 +425,8 @@ type Info struct {
 	TTL       int64 // granted, seconds
 	Remaining time.Duration
 	Keys      [][]byte
+	// Retired says that its holder has no time left, although its keys may stay for a while (L16).
+	Retired bool
 }
 
 // TimeToLive looks at a lease: what it was granted and has left, and its keys if asked for. The
@@ -428,6 +439,9 @@ func (s *Service) TimeToLive(ctx context.Context, id int64, keys bool) (Info, mv
 		}
 		if err != nil {
 			return Info{}, rev, err
+		}
+		if rec.Retired() {
+			return Info{TTL: rec.TTL, Keys: attached, Retired: true}, rev, nil
 		}
 		out, left, err := s.ask(ctx, request{kind: askRemaining, id: id})
 		if err != nil {

@@ -25,12 +25,17 @@ func (r *Router) LeaseGrant(ctx context.Context, id, ttl int64) (mvcc.Revision, 
 
 // LeaseRevoke ends a lease and deletes its keys, at one revision, which it returns.
 func (r *Router) LeaseRevoke(ctx context.Context, id int64) (mvcc.Revision, error) {
-	return retryOverload(ctx, r.backoff(), func() (mvcc.Revision, error) { return r.revokeOnce(ctx, id) })
+	return r.LeaseRevokeGrant(ctx, id, 0)
 }
 
-func (r *Router) revokeOnce(ctx context.Context, id int64) (mvcc.Revision, error) {
+// LeaseRevokeGrant is LeaseRevoke for one grant of an id, or for any with 0 (L7).
+func (r *Router) LeaseRevokeGrant(ctx context.Context, id int64, grant uint64) (mvcc.Revision, error) {
+	return retryOverload(ctx, r.backoff(), func() (mvcc.Revision, error) { return r.revokeOnce(ctx, id, grant) })
+}
+
+func (r *Router) revokeOnce(ctx context.Context, id int64, grant uint64) (mvcc.Revision, error) {
 	permit, _ := ctx.Value(keysPermitKey{}).(KeysPermit)
-	c := &regionpb.LeaseCommand{Op: regionpb.LeaseRevoke, ID: id, Only: permit != nil, WantSpans: true}
+	c := &regionpb.LeaseCommand{Op: regionpb.LeaseRevoke, ID: id, Grant: grant, Only: permit != nil, WantSpans: true}
 	if permit == nil {
 		return r.lease(ctx, c)
 	}

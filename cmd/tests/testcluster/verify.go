@@ -37,7 +37,8 @@ func (l *Load) Verify(client *clientv3.Client, stored []*mvccpb.KeyValue, loss *
 	}
 	for _, id := range l.Leases {
 		resp := Value(client.TimeToLive(l.bounds.Context(t), id, clientv3.WithAttachedKeys()))(t)
-		if resp.TTL < 0 || len(resp.Keys) != attached[id] {
+		ended := resp.GrantedTTL == 0 || resp.TTL < 0 && loss == nil && !l.MayBeRetired.Load()
+		if ended || len(resp.Keys) != attached[id] {
 			t.Errorf("lease %x has the TTL %d and %d keys, want %d", id, resp.TTL, len(resp.Keys), attached[id])
 		}
 	}

@@ -46,6 +46,11 @@ var errCleanedUp = errors.New("locks: the key was cleaned up")
 
 // acquire returns the header of a revision at which the caller's key exists and is the oldest (L10).
 func (c *caller) acquire(ctx context.Context, lease int64) (header *pb.ResponseHeader, err error) {
+	if lease != 0 {
+		if err := c.s.cfg.CheckLease(ctx, lease); err != nil {
+			return nil, err
+		}
+	}
 	c.lease, err = c.s.leaseOrNew(ctx, lease)
 	if err != nil {
 		return nil, err

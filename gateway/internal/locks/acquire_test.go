@@ -98,7 +98,8 @@ func (h *heldLock) hasKey() bool {
 
 func serveHeldLock(t *testing.T, failures int) (*Service, *heldLock) {
 	h := &heldLock{revision: 1, failures: failures}
-	s := New(Config{KV: clientv3.NewKVFromKVClient(h, nil), Watcher: h, Logger: zap.NewNop(), ForCleanup: func(ctx context.Context) context.Context { return ctx }})
+	s := New(Config{KV: clientv3.NewKVFromKVClient(h, nil), Watcher: h, Logger: zap.NewNop(), ForCleanup: func(ctx context.Context) context.Context { return ctx },
+		CheckLease: func(context.Context, int64) error { return nil }})
 	t.Cleanup(func() { s.Stop(t.Context()) })
 	return s, h
 }

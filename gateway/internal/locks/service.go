@@ -28,6 +28,8 @@ type Config struct {
 	Watcher clientv3.Watcher
 	// ForCleanup returns a context whose requests are permitted even if the caller's no longer are (L12).
 	ForCleanup func(context.Context) context.Context
+	// CheckLease refuses a lease that can have keys, but must not get a lock (L16).
+	CheckLease func(ctx context.Context, id int64) error
 	Logger     *zap.Logger
 }
 

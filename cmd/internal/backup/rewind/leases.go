@@ -173,11 +173,16 @@ func (l *leases) prepare(ctx context.Context, conn *grpc.ClientConn, id int64) e
 	return nil
 }
 
-// grant reports false if the lease exists.
+// grant reports false if the lease exists. It asks first, because a grant would revoke a retired lease with all of its keys.
 func (l *leases) grant(ctx context.Context, conn *grpc.ClientConn, id int64) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience/2)
 	defer cancel()
-	resp, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.actual(id), TTL: cmp.Or(l.ttls[id], restore.UnknownLeaseTTL)})
+	client := pb.NewLeaseClient(conn)
+	existing, err := client.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: l.actual(id)})
+	if err != nil || existing.GrantedTTL > 0 {
+		return false, err
+	}
+	resp, err := client.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.actual(id), TTL: cmp.Or(l.ttls[id], restore.UnknownLeaseTTL)})
 	if changes.Is(err, rpctypes.ErrLeaseExist) {
 		return false, nil
 	}

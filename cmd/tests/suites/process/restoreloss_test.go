@@ -99,7 +99,7 @@ func (l *lostCluster) checkNoticed(c *tc.Cluster) (rev int64) {
 		if ttl := renewal(c, n, l.session); ttl != 0 {
 			t.Errorf("%s renewed the old session for %d s", n.Name, ttl)
 		}
-		if old := tc.Value(kv.TimeToLive(ctx, l.session, clientv3.WithAttachedKeys()))(t); old.TTL <= 0 || old.GrantedTTL != sessionTTL || len(old.Keys) != 1 {
+		if old := tc.Value(kv.TimeToLive(ctx, l.session, clientv3.WithAttachedKeys()))(t); old.TTL != -1 || old.GrantedTTL != sessionTTL || len(old.Keys) != 1 {
 			t.Errorf("on %s, the old session is %+v", n.Name, old)
 		}
 		fresh := tc.Value(kv.Grant(ctx, sessionTTL))(t).ID
