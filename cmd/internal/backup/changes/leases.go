@@ -8,7 +8,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
+	"braid/gateway"
 	"braid/mvcc"
 )
 
@@ -19,6 +22,9 @@ const lookupsMax = 32
 type Leases struct {
 	// TTL is the granted time of each lease, in seconds.
 	TTL map[int64]int64
+	// Retired says whether a lease can no longer be renewed (L16). It lacks those that were not looked up, and those with a
+	// negative TTL of which the source did not say so: etcd's proxy drops that metadata.
+	Retired map[int64]bool
 	// From and Through enclose that moment. A lease that is missing was either granted after From, or has lost its keys
 	// by Through. A reader may therefore remove it once it has Through, unless a key names it.
 	From, Through mvcc.Revision
@@ -45,7 +51,7 @@ func (m *member) leases(ctx context.Context, known map[int64]int64) (l Leases, e
 	if err != nil {
 		return l, err
 	}
-	l.TTL = make(map[int64]int64, len(list.Leases))
+	l.TTL, l.Retired = make(map[int64]int64, len(list.Leases)), map[int64]bool{}
 	var unknown []int64
 	for _, x := range list.Leases {
 		if ttl, ok := known[x.ID]; ok {
@@ -54,7 +60,7 @@ func (m *member) leases(ctx context.Context, known map[int64]int64) (l Leases, e
 			unknown = append(unknown, x.ID)
 		}
 	}
-	if err := m.lookUp(ctx, unknown, l.TTL); err != nil {
+	if err := m.lookUp(ctx, unknown, l); err != nil {
 		return l, err
 	}
 	for _, id := range unknown {
@@ -69,13 +75,19 @@ func (m *member) leases(ctx context.Context, known map[int64]int64) (l Leases, e
 // LeaseTTLs returns the granted time of each lease in seconds, or 0 if the source no longer has it. With an error, the
 // map lacks the leases that were not read.
 func (s *Source) LeaseTTLs(ctx context.Context, ids []int64) (map[int64]int64, error) {
-	ttls := make(map[int64]int64, len(ids))
-	return ttls, s.each(ctx, func(m *member) error { return m.lookUp(ctx, ids, ttls) })
+	l, err := s.LookUpLeases(ctx, ids)
+	return l.TTL, err
 }
 
-// lookUp adds the leases that ttls lacks.
-func (m *member) lookUp(ctx context.Context, ids []int64, ttls map[int64]int64) error {
-	ids = slices.DeleteFunc(slices.Clone(ids), func(id int64) bool { _, read := ttls[id]; return read })
+// LookUpLeases is LeaseTTLs, and also tells which leases are retired. It sets no revisions.
+func (s *Source) LookUpLeases(ctx context.Context, ids []int64) (Leases, error) {
+	l := Leases{TTL: make(map[int64]int64, len(ids)), Retired: map[int64]bool{}}
+	return l, s.each(ctx, func(m *member) error { return m.lookUp(ctx, ids, l) })
+}
+
+// lookUp adds the leases that l lacks.
+func (m *member) lookUp(ctx context.Context, ids []int64, l Leases) error {
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id int64) bool { _, read := l.TTL[id]; return read })
 	client := pb.NewLeaseClient(m.conn)
 	var mu sync.Mutex
 	group, gctx := errgroup.WithContext(ctx)
@@ -84,13 +96,18 @@ func (m *member) lookUp(ctx context.Context, ids []int64, ttls map[int64]int64) 
 		group.Go(func() error {
 			ctx, cancel := context.WithTimeout(gctx, m.source.cfg.Timeout)
 			defer cancel()
-			resp, err := client.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: ids[i]})
-			if err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				ttls[ids[i]] = max(resp.GrantedTTL, 0) // TTL is also -1 for a lease that is overdue
+			var header metadata.MD
+			resp, err := client.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: ids[i]}, grpc.Header(&header))
+			if err != nil {
+				return err
 			}
-			return err
+			mu.Lock()
+			defer mu.Unlock()
+			l.TTL[ids[i]] = max(resp.GrantedTTL, 0) // TTL is also -1 for a lease that is overdue
+			if retired := len(header.Get(gateway.RetiredLeaseHeader)) > 0; retired || resp.TTL >= 0 {
+				l.Retired[ids[i]] = retired
+			}
+			return nil
 		})
 	}
 	return cmp.Or(group.Wait(), ctx.Err())

@@ -62,25 +62,44 @@ func TestLeaseBook(t *testing.T) {
 	}
 	list := []changes.Revision{{Number: 5, Versions: []mvcc.Version{{Key: []byte("a"), Lease: 2}, {}, {Lease: 1}, {Lease: 2}}}}
 	expect("[1 2]", b.unknown(list))
-	expect("[{2 20 false}]", b.named(&list[0], map[int64]int64{2: 20}))
+	expect("[{2 20 false false}]", b.named(&list[0], changes.Leases{TTL: map[int64]int64{2: 20}}))
 	expect("[1]", b.unknown(list))
 	// Lease 2 may be newer than this poll.
-	expect("[{2 20 false} {3 30 false}] true", poll(4, map[int64]int64{3: 30}))
+	expect("[{2 20 false false} {3 30 false false}] true", poll(4, map[int64]int64{3: 30}))
 	expect("[] false", poll(4, map[int64]int64{3: 30}))
-	expect("[{2 20 true} {4 40 false}] false", poll(5, map[int64]int64{3: 30, 4: 40}))
-	expect("[{3 33 false}] false", poll(5, map[int64]int64{3: 33, 4: 40}))
+	expect("[{2 20 true false} {4 40 false false}] false", poll(5, map[int64]int64{3: 30, 4: 40}))
+	expect("[{3 33 false false}] false", poll(5, map[int64]int64{3: 33, 4: 40}))
 	// Lease 4 is looked up for its first key, and again once it may have been revoked.
 	change := func(rev mvcc.Revision, key string, lease int64) changes.Revision {
 		return changes.Revision{Number: rev, Versions: []mvcc.Version{{Key: []byte(key), Lease: lease}}}
 	}
 	list = []changes.Revision{change(6, "b", 4), change(7, "c", 4), change(8, "b", 0), change(9, "d", 4)}
 	expect("[4]", b.unknown(list[:1]))
-	expect("[{4 40 false}]", b.named(&list[0], map[int64]int64{4: 40}))
+	expect("[{4 40 false false}]", b.named(&list[0], changes.Leases{TTL: map[int64]int64{4: 40}}))
 	expect("[] [4]", b.unknown(list[1:3]), b.unknown(list[1:]))
-	again := map[int64]int64{4: 44}
-	expect("[] [] [{4 44 false}]", b.named(&list[1], again), b.named(&list[2], again), b.named(&list[3], again))
+	again := changes.Leases{TTL: map[int64]int64{4: 44}}
+	expect("[] [] [{4 44 false false}]", b.named(&list[1], again), b.named(&list[2], again), b.named(&list[3], again))
 	expect("[] false", poll(9, map[int64]int64{3: 33, 4: 40}))
-	expect("[{3 33 true} {4 44 true}] false", poll(9, nil))
+	expect("[{3 33 true false} {4 44 true false}] false", poll(9, nil))
+}
+
+func TestLeaseBookFollowsRetirement(t *testing.T) {
+	var b leaseBook
+	for i, step := range []struct {
+		told map[int64]bool
+		want string
+	}{
+		{map[int64]bool{1: false}, "[{1 10 false false}]"},
+		{map[int64]bool{1: true}, "[{1 10 false true}]"},
+		{nil, "[]"},
+		{map[int64]bool{1: true}, "[]"},
+		{map[int64]bool{1: false}, "[{1 10 false false}]"}, // granted again with the same TTL
+	} {
+		list, _ := b.listed(leasesPoll{Leases: changes.Leases{TTL: map[int64]int64{1: 10}, Retired: step.told}})
+		if got := fmt.Sprint(list); got != step.want {
+			t.Errorf("poll %d recorded %s, want %s", i, got, step.want)
+		}
+	}
 }
 
 func TestFullSchedule(t *testing.T) {

@@ -84,20 +84,21 @@ func forgetSome(ttls map[int64]int64) map[int64]int64 {
 }
 
 // lookUp returns the TTL of leases, or 0 for those that have ended. It leaves out the rest once the source stops responding.
-func (r *recorder) lookUp(ctx context.Context, ids []int64) map[int64]int64 {
-	granted := map[int64]int64{}
+func (r *recorder) lookUp(ctx context.Context, ids []int64) changes.Leases {
+	granted := changes.Leases{TTL: map[int64]int64{}, Retired: map[int64]bool{}}
 	for len(ids) > 0 {
 		round, cancel := context.WithTimeout(ctx, lookupTimeout)
-		ttls, err := r.Source.LeaseTTLs(round, ids)
+		found, err := r.Source.LookUpLeases(round, ids)
 		cancel()
-		if len(ttls) == 0 {
+		if len(found.TTL) == 0 {
 			if ctx.Err() == nil {
 				r.warn("failed to look up new leases", err)
 			}
 			break
 		}
-		maps.Copy(granted, ttls)
-		ids = slices.DeleteFunc(ids, func(id int64) bool { _, read := ttls[id]; return read })
+		maps.Copy(granted.TTL, found.TTL)
+		maps.Copy(granted.Retired, found.Retired)
+		ids = slices.DeleteFunc(ids, func(id int64) bool { _, read := found.TTL[id]; return read })
 	}
 	return granted
 }
@@ -115,7 +116,8 @@ type leaseBook struct {
 var holderSeed = maphash.MakeSeed()
 
 type bookedLease struct {
-	ttl int64
+	ttl     int64
+	retired bool
 	// named is the revision that caused its lookup, if any.
 	named mvcc.Revision
 	// held says that holders has a key of it.
@@ -141,20 +143,22 @@ func (b *leaseBook) unknown(list []changes.Revision) (ids []int64) {
 }
 
 // named returns the grants to record before a revision.
-func (b *leaseBook) named(r *changes.Revision, granted map[int64]int64) (grants []repository.Lease) {
+func (b *leaseBook) named(r *changes.Revision, granted changes.Leases) (grants []repository.Lease) {
 	for i := range r.Versions {
 		v := &r.Versions[i]
 		key := maphash.Bytes(holderSeed, v.Key)
 		if id := b.holders[key]; id != 0 && id != v.Lease {
 			delete(b.holders, key)
 			if l, booked := b.leases[id]; booked {
-				b.set(id, bookedLease{ttl: l.ttl, named: l.named})
+				l.held = false
+				b.set(id, l)
 			}
 		}
-		if ttl := granted[v.Lease]; ttl > 0 && !b.leases[v.Lease].held {
-			b.set(v.Lease, bookedLease{ttl, r.Number, true})
+		if ttl := granted.TTL[v.Lease]; ttl > 0 && !b.leases[v.Lease].held {
+			retired := granted.Retired[v.Lease]
+			b.set(v.Lease, bookedLease{ttl: ttl, retired: retired, named: r.Number, held: true})
 			b.holders[key] = v.Lease
-			grants = append(grants, repository.Lease{ID: v.Lease, TTL: ttl})
+			grants = append(grants, repository.Lease{ID: v.Lease, TTL: ttl, Retired: retired})
 		}
 	}
 	return grants
@@ -177,19 +181,20 @@ func (b *leaseBook) listed(poll leasesPoll) (list []repository.Lease, all bool) 
 			delete(b.leases, id)
 			list = append(list, repository.Lease{ID: id, TTL: l.ttl, Ended: true})
 		case all: // it may have been granted after the poll
-			list = append(list, repository.Lease{ID: id, TTL: l.ttl})
+			list = append(list, repository.Lease{ID: id, TTL: l.ttl, Retired: l.retired})
 		}
 	}
 	for id, ttl := range poll.TTL {
 		l := b.leases[id]
 		// A poll repeats the TTL that it has read before, which may be that of an earlier grant.
-		changed := l.ttl != ttl && l.named <= poll.From && (l.ttl == 0 || poll.fresh[id])
+		retired, told := poll.Retired[id]
+		changed := l.named <= poll.From && (l.ttl != ttl && (l.ttl == 0 || poll.fresh[id]) || told && l.retired != retired)
 		if changed {
-			l.ttl = ttl
+			l.ttl, l.retired = ttl, retired
 			b.set(id, l)
 		}
 		if all || changed {
-			list = append(list, repository.Lease{ID: id, TTL: l.ttl})
+			list = append(list, repository.Lease{ID: id, TTL: l.ttl, Retired: l.retired})
 		}
 	}
 	slices.SortFunc(list, func(a, b repository.Lease) int { return cmp.Compare(a.ID, b.ID) })

@@ -55,6 +55,9 @@ type Entry struct {
 type Lease struct {
 	ID, TTL int64
 	Ended   bool
+	// Retired says that the grant cannot be renewed (L16). It is stored as an end of the lease directly before the grant,
+	// which release 0.9 reads as a plain grant.
+	Retired bool
 }
 
 // Record is the beginning of an entry, or one of its changes.
@@ -132,6 +135,9 @@ func (b *Builder) Leases(at time.Time, leases []Lease, all bool) {
 	b.entry(kind, at)
 	b.emit()
 	for _, l := range leases {
+		if l.Retired {
+			b.lease(Lease{ID: l.ID, TTL: l.TTL, Ended: true})
+		}
 		b.lease(l)
 	}
 }
@@ -278,6 +284,7 @@ func (d *decoder) next(r *Record, first Position) error {
 		return err
 	}
 	in, before := pdpb.NewDec(d.buf.Bytes()), r.Entry
+	followsEnd, previous := r.Kind == KindLease && r.Lease.Ended, r.Lease.ID
 	if r.Kind = Kind(in.Byte()); r.Kind.beginsEntry() {
 		r.Position, r.Revision, r.Time = Position(in.Varint()), mvcc.Revision(in.Varint()), in.Varint()
 		r.Previous, r.After = r.Time-in.Varint(), r.Time-in.Varint()
@@ -296,6 +303,7 @@ func (d *decoder) next(r *Record, first Position) error {
 		if r.Lease = (Lease{ID: in.Varint(), TTL: in.Varint(), Ended: in.Bool()}); r.Lease.ID == 0 {
 			r.Kind, r.check = kindUsersCheck, UsersCheck{Confirmed: Position(r.Lease.TTL >> 1), Denied: r.Lease.TTL&1 != 0}
 		}
+		r.Lease.Retired = followsEnd && previous == r.Lease.ID && !r.Lease.Ended
 	case KindUsers:
 		r.Users = in.Settings()
 	case KindRevision, KindLeases, KindAllLeases, KindFull:

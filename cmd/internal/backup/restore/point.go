@@ -149,7 +149,7 @@ func (m *merger) step() {
 
 func (m *merger) readLog(log iter.Seq2[*repository.Record, error]) error {
 	err := m.full.ReadLeases(m.ctx, func(id int64, rec regionpb.LeaseRecord) error {
-		return m.leases.add(m.ctx, 0, repository.Lease{ID: id, TTL: rec.TTL})
+		return m.leases.add(m.ctx, 0, repository.Lease{ID: id, TTL: rec.TTL, Retired: rec.Retired()})
 	})
 	if err != nil {
 		return err

@@ -30,7 +30,7 @@ const (
 
 func (s *leaseSorter) add(ctx context.Context, at repository.Position, l repository.Lease) error {
 	s.value = binary.AppendVarint(binary.AppendVarint(append(s.value[:0], leaseChange), int64(at)), l.TTL)
-	s.value = pdpb.AppendBool(s.value, l.Ended)
+	s.value = pdpb.AppendBool(pdpb.AppendBool(s.value, l.Ended), l.Retired)
 	return s.put(ctx, l.ID)
 }
 
@@ -69,12 +69,15 @@ func (s *leaseSorter) each(ctx context.Context, rangeOf func([]byte) int, visit 
 		d := pdpb.NewDec(r.Value)
 		if d.Byte() == leaseChange {
 			at := repository.Position(d.Varint())
-			rec.TTL = d.Varint()
+			rec.TTL, rec.Remaining = d.Varint(), 0
 			alive = !d.Bool() && at >= s.listed
+			if d.Bool() {
+				rec.Retire()
+			}
 		} else {
 			key := bytes.Clone(d.Bytes())
 			if !alive { // an end follows the deletion of the lease's keys, so this is another grant of its id
-				rec.TTL = 0
+				rec.TTL, rec.Remaining = 0, 0
 			}
 			if n := len(rec.Spans); n == 0 || n < spansMax && rangeOf(rec.Spans[n-1].Start) != rangeOf(key) {
 				rec.Spans = append(rec.Spans, mvcc.Span{Start: key})

@@ -278,7 +278,7 @@ func (f *follower) followLeases(ctx context.Context) error {
 		began := time.Now()
 		var listed changes.Leases
 		if f.poll("list the source's leases", func() (err error) { listed, err = f.source.Leases(ctx, known); return err }) {
-			if err := f.writer.setLeases(ctx, listed.TTL); err != nil {
+			if err := f.writer.setLeases(ctx, listed); err != nil {
 				return err
 			}
 			known = listed.TTL

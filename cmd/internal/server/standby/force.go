@@ -90,8 +90,8 @@ const unknownLeasesListed = 10_000
 // listUnknownLeases names the leases that a key has, and no listing of the source had (H8).
 func (s *Service) listUnknownLeases(resp *standbypb.ForceResponse) error {
 	leases, err := localLeases(s.cfg.Engine)
-	maps.DeleteFunc(leases, func(_, ttl int64) bool { return ttl != unlisted })
-	ids := slices.Sorted(maps.Keys(leases))
+	maps.DeleteFunc(leases.TTL, func(_, ttl int64) bool { return ttl != unlisted })
+	ids := slices.Sorted(maps.Keys(leases.TTL))
 	resp.UnknownLeases, resp.UnknownLeaseIds, resp.AssumedTtl = int64(len(ids)), ids[:min(len(ids), unknownLeasesListed)], unlistedTTL
 	return err
 }

@@ -78,8 +78,11 @@ func (f *follower) loadSettings(ctx context.Context, c *snapfile.Content) error 
 	if err := f.mirrorUsers(ctx, settings); err != nil {
 		return err
 	}
-	leases := map[int64]int64{}
-	if err := c.Leases(func(l *leasepb.Lease) error { leases[l.ID] = cmp.Or(l.TTL, unlisted); return nil }); err != nil {
+	leases := changes.Leases{TTL: map[int64]int64{}, Retired: map[int64]bool{}}
+	if err := c.Leases(func(l *leasepb.Lease) error {
+		leases.TTL[l.ID], leases.Retired[l.ID] = cmp.Or(l.TTL, unlisted), l.RemainingTTL < 0
+		return nil
+	}); err != nil {
 		return err
 	}
 	return f.writer.setLeases(ctx, leases)

@@ -159,16 +159,16 @@ func (p *proof) checkLeases(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	listed, err := p.source.Leases(ctx, listedOnly(maps.Clone(local)))
+	listed, err := p.source.Leases(ctx, listedOnly(maps.Clone(local.TTL)))
 	if err == nil {
 		err = p.await(ctx, listed.Through)
 	}
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(local, func(id, _ int64) bool { return listed.TTL[id] > 0 })
+	maps.DeleteFunc(local.TTL, func(id, _ int64) bool { return listed.TTL[id] > 0 })
 	var orphan error
-	err = p.engine.Attached(slices.Sorted(maps.Keys(local)), mvcc.Span{}, func(id int64, key []byte) bool {
+	err = p.engine.Attached(slices.Sorted(maps.Keys(local.TTL)), mvcc.Span{}, func(id int64, key []byte) bool {
 		var head mvcc.Version
 		if head, _, orphan = p.engine.Head(key, mvcc.Latest); orphan == nil && head.Lease == id && head.Mod <= listed.From {
 			orphan = standbypb.Refusal(fmt.Sprintf("the source's key %.200q names lease %x, which does not exist there: delete the key, or put it again", key, uint64(id)))
@@ -185,26 +185,30 @@ func (p *proof) awaitLeases(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if len(local) <= lookupsFenced {
-		local = nil
+	if len(local.TTL) <= lookupsFenced {
+		local.TTL = nil
 	}
-	listed, err := p.source.Leases(ctx, listedOnly(local))
+	listed, err := p.source.Leases(ctx, listedOnly(local.TTL))
 	// The follower may have to finish one listing, and then make another.
 	for end := time.Now().Add(3*time.Second + 4*time.Since(began)); err == nil; err = task.Sleep(ctx, 2*waitEvery) {
-		if local, err = localLeases(p.engine); err != nil || maps.Equal(local, listed.TTL) {
-			return len(local), err
+		local, err = localLeases(p.engine)
+		id := firstDifference(local, listed)
+		if err != nil || id == 0 {
+			return len(local.TTL), err
 		}
 		if time.Now().After(end) {
-			return 0, differs("lease %x is missing on one side, or has another TTL", uint64(firstDifference(local, listed.TTL)))
+			return 0, differs("lease %x is missing on one side, or has another TTL, or can be renewed on only one", uint64(id))
 		}
 	}
 	return 0, err
 }
 
-func firstDifference(a, b map[int64]int64) int64 {
-	for _, leases := range []map[int64]int64{a, b} {
+// firstDifference returns a lease that differs, or 0.
+func firstDifference(local, listed changes.Leases) int64 {
+	for _, leases := range []map[int64]int64{local.TTL, listed.TTL} {
 		for id := range leases {
-			if a[id] != b[id] {
+			retired, told := listed.Retired[id]
+			if local.TTL[id] != listed.TTL[id] || told && local.Retired[id] != retired {
 				return id
 			}
 		}

@@ -48,6 +48,8 @@ type writer struct {
 
 	mu     sync.Mutex
 	leases map[int64]int64 // the TTLs in the records
+	// retired has the records that cannot be renewed (L16).
+	retired map[int64]bool
 	// attached are the leases that got a key since forgetAttached. Any of them may be a new grant of a known id.
 	attached map[int64]bool
 }
@@ -66,26 +68,32 @@ func newWriter(ctx context.Context, cfg *Config, st store, allowed func(*standby
 			return nil, err
 		}
 	}
-	var err error
-	w.leases, err = localLeases(w.engine)
+	local, err := localLeases(w.engine)
+	w.leases, w.retired = local.TTL, local.Retired
 	w.leaseCount.Store(int64(len(w.leases)))
 	return w, err
 }
 
 func (w *writer) applied() mvcc.Revision { return mvcc.Revision(w.revision.Load()) }
 
-// localLeases returns the TTLs in the lease records.
-func localLeases(engine mvcc.Reader) (leases map[int64]int64, err error) {
-	leases = map[int64]int64{}
+// localLeases returns what the lease records say.
+func localLeases(engine mvcc.Reader) (changes.Leases, error) {
+	leases := changes.Leases{TTL: map[int64]int64{}, Retired: map[int64]bool{}}
 	var invalid error
-	err = engine.Records(mvcc.RecordLease, mvcc.Span{}, func(k mvcc.RecordKey, value []byte) bool {
+	err := engine.Records(mvcc.RecordLease, mvcc.Span{}, func(k mvcc.RecordKey, value []byte) bool {
 		var rec *regionpb.LeaseRecord
-		if rec, invalid = regionpb.DecodeLeaseRecord(value); invalid == nil {
-			if leases[k.ID] = rec.TTL; rec.Grant == unlistedGrant {
-				leases[k.ID] = unlisted
-			}
+		rec, invalid = regionpb.DecodeLeaseRecord(value)
+		if invalid != nil {
+			return false
 		}
-		return invalid == nil
+		leases.TTL[k.ID] = rec.TTL
+		if rec.Grant == unlistedGrant {
+			leases.TTL[k.ID] = unlisted
+		}
+		if rec.Retired() {
+			leases.Retired[k.ID] = true
+		}
+		return true
 	})
 	return leases, errors.Join(err, invalid)
 }
@@ -165,7 +173,7 @@ func (w *writer) write(ctx context.Context, list []changes.Revision, through mvc
 			}
 			m.Versions = append(m.Versions, imported)
 			if _, known := w.leases[v.Lease]; v.Lease != 0 && !known {
-				m.Records = append(m.Records, w.setLease(v.Lease, unlisted)) // H8
+				m.Records = append(m.Records, w.setLease(v.Lease, unlisted, false)) // H8
 			}
 		}
 	}
@@ -183,33 +191,40 @@ func (w *writer) forgetAttached(known map[int64]int64) {
 }
 
 // setLease returns the effect that records a lease, or removes it for a TTL of zero.
-func (w *writer) setLease(id, ttl int64) regionpb.RecordEffect {
+func (w *writer) setLease(id, ttl int64, retired bool) regionpb.RecordEffect {
 	effect := regionpb.RecordEffect{Key: regionpb.LeaseKey(id)}
+	delete(w.retired, id)
 	switch w.leases[id] = ttl; ttl {
 	case 0:
 		delete(w.leases, id)
 	case unlisted:
 		effect.Value = (&regionpb.LeaseRecord{Grant: unlistedGrant, TTL: unlistedTTL}).Append(nil)
 	default:
-		effect.Value = (&regionpb.LeaseRecord{Grant: max(rand.Uint64(), unlistedGrant+1), TTL: ttl}).Append(nil)
+		rec := regionpb.LeaseRecord{Grant: max(rand.Uint64(), unlistedGrant+1), TTL: ttl}
+		if retired {
+			rec.Retire()
+			w.retired[id] = true
+		}
+		effect.Value = rec.Append(nil)
 	}
 	w.leaseCount.Store(int64(len(w.leases)))
 	return effect
 }
 
 // setLeases makes the records those of a listing. A lease that is not listed stays for as long as it has keys (H8).
-func (w *writer) setLeases(ctx context.Context, listed map[int64]int64) error {
+func (w *writer) setLeases(ctx context.Context, listed changes.Leases) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var records []regionpb.RecordEffect
-	for id, ttl := range listed {
-		if w.leases[id] != ttl {
-			records = append(records, w.setLease(id, ttl))
+	for id, ttl := range listed.TTL {
+		retired, told := listed.Retired[id]
+		if w.leases[id] != ttl || told && w.retired[id] != retired {
+			records = append(records, w.setLease(id, ttl, retired))
 		}
 	}
 	gone := map[int64]bool{}
 	for id := range w.leases {
-		if _, ok := listed[id]; !ok {
+		if _, ok := listed.TTL[id]; !ok {
 			gone[id] = true
 		}
 	}
@@ -217,7 +232,7 @@ func (w *writer) setLeases(ctx context.Context, listed map[int64]int64) error {
 		return err
 	}
 	for id := range gone {
-		records = append(records, w.setLease(id, 0))
+		records = append(records, w.setLease(id, 0, false))
 	}
 	for part := range slices.Chunk(records, recordsMax) {
 		if err := w.propose(ctx, &regionpb.Import{Base: w.applied(), Records: part}); err != nil {
