@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -47,8 +48,8 @@ Restore the same source on every founding member, with the same flags apart from
 directory. Then start the members. Keys keep their revisions, versions and leases; users and roles are restored.
 A backup also restores the region boundaries that an operator chose.
 
-With --initial-cluster, the directory records the members. If there are more of them than --region-replicas,
-a member receives only its share of a backup.
+With --initial-cluster, the directory records the members. If there are more of them than --region-replicas (without
+it, more than five and than the source's number), a member receives only its share of a backup.
 Without --initial-cluster, every member receives all keys, and the flags of the first start define the cluster.
 
 From the repository of a continuous backup, it restores the newest state, or that of --to-revision or --to-time.
@@ -124,14 +125,12 @@ divide the keys among several files.`,
 			if r.Replicas > 0 {
 				fmt.Fprintf(cmd.OutOrStdout(), "this member holds %d of %d ranges\n", r.Ranges, len(r.SplitKeys)+1)
 			}
-			if member.Changed("region-replicas") && ignoredReplicas(&o, r) {
-				r.Warnings = append(r.Warnings, fmt.Sprintf("--region-replicas has no effect on this restore, in which every member receives all keys; start the nodes with --region-replicas=%d", o.Replicas))
-			}
+			fmt.Fprintln(cmd.OutOrStdout(), describeReplicas(r))
 			for _, warning := range r.Warnings {
 				fmt.Fprintln(cmd.OutOrStdout(), "warning:", warning)
 			}
 			return printResult(restoreJSON{DataDir: dir, Revision: int64(r.Revision), Keys: r.Keys, Versions: r.Versions, Leases: r.Leases,
-				RaisesRevision: r.RaiseAbove > 0, LeasesRenewable: !r.LeasesRetired,
+				RaisesRevision: r.RaiseAbove > 0, LeasesRenewable: !r.LeasesRetired, RegionReplicas: cmp.Or(r.Replicas, r.RegionReplicas),
 				UnknownLeases: r.UnknownLeases, Ranges: r.Ranges, TotalRanges: len(r.SplitKeys) + 1, Point: point.restored, Warnings: r.Warnings})
 		}}
 	f := c.Flags()
@@ -166,6 +165,7 @@ type restoreJSON struct {
 	TotalRanges     int            `json:"totalRanges"`
 	RaisesRevision  bool           `json:"raisesRevision"` // at the first start
 	LeasesRenewable bool           `json:"leasesRenewable"`
+	RegionReplicas  int            `json:"regionReplicas,omitempty"` // absent if the nodes' flags decide
 	Point           *restoredPoint `json:"point,omitempty"`
 	Warnings        []string       `json:"warnings,omitempty"`
 }
@@ -213,19 +213,22 @@ func memberFlags() *pflag.FlagSet {
 	f.String("initial-cluster", "", "founding members of the new cluster: NAME=PEER-URL,...")
 	f.String("initial-cluster-token", defaults.InitialClusterToken, "token of the new cluster")
 	f.String("initial-advertise-peer-urls", "", "peer URLs of this member (default: its URLs in --initial-cluster)")
-	f.Int("region-replicas", defaults.RegionReplicas, "replicas of each range of a backup: 3, 5 or 7")
+	f.Int("region-replicas", 0, "replicas of each region: 3, 5 or 7 (default: the source's number, or else 5)")
 	f.String("region-split-keys", "", "region boundaries to add, written as for a node: KEY[,KEY...]")
 	f.Bool("single-group", false, "restore all ranges, for a cluster that will start with --single-group")
 	return f
 }
 
-// ignoredReplicas reports whether the cluster may differ from what --region-replicas asked for: the restore made no
-// shares although there are members to spare, or it has not recorded a number that is not the nodes' default.
-func ignoredReplicas(o *restore.Options, r *restore.Result) bool {
-	if o.Replicas == 0 || r.Replicas > 0 {
-		return false
+func describeReplicas(r *restore.Result) string {
+	switch {
+	case r.RegionReplicas == 0 && r.Replicas > 0:
+		return fmt.Sprintf("the source does not record its number of replicas per region; assuming %d, which --region-replicas changes", r.Replicas)
+	case r.RegionReplicas == 0:
+		return fmt.Sprintf("the source does not record its number of replicas per region; assuming %d, unless the nodes start with --region-replicas", config.Default().RegionReplicas)
+	case r.Replicas > 0:
+		return fmt.Sprintf("the cluster will have %d replicas per region", r.Replicas)
 	}
-	return o.Replicas < len(o.Cluster.Founders) || o.Replicas != config.Default().RegionReplicas
+	return fmt.Sprintf("the cluster will have %d replicas per region, unless the nodes start with --region-replicas", r.RegionReplicas)
 }
 
 // applyMemberFlags parses the flags as a node on dir does.
@@ -244,9 +247,13 @@ func applyMemberFlags(flags *pflag.FlagSet, dir string, o *restore.Options) erro
 	if o.SplitKeys = cfg.SplitKeys; cfg.SingleGroup && len(o.SplitKeys) > 0 {
 		return errors.New("--single-group and --region-split-keys exclude each other: one group holds all keys")
 	}
+	o.SingleGroup = cfg.SingleGroup
+	if cfg.RegionReplicasGiven {
+		o.Replicas = cfg.RegionReplicas
+	}
 	if !flags.Changed("initial-cluster") {
-		if flags.Changed("region-replicas") {
-			return errors.New("--region-replicas needs --initial-cluster")
+		if !slices.Contains([]int{3, 5, 7}, cfg.RegionReplicas) {
+			return fmt.Errorf("--region-replicas must be 3, 5 or 7, not %d", cfg.RegionReplicas)
 		}
 		return nil
 	}
@@ -259,9 +266,6 @@ func applyMemberFlags(flags *pflag.FlagSet, dir string, o *restore.Options) erro
 	o.Cluster = &datadir.InitialCluster{ID: cfg.ClusterID(), Self: raftid.StoreID(cfg.MemberID())}
 	for _, m := range cfg.Members() {
 		o.Cluster.Founders = append(o.Cluster.Founders, pdpb.Store{ID: raftid.StoreID(m.ID), Name: m.Name, PeerURLs: m.PeerURLs})
-	}
-	if !cfg.SingleGroup {
-		o.Replicas = cfg.RegionReplicas
 	}
 	return nil
 }

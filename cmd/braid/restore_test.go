@@ -11,9 +11,7 @@ import (
 	"testing"
 
 	"braid/cmd/internal/backup/etcddir/etcdfixture"
-	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
-	"braid/pd/pdpb"
 )
 
 func TestRestoreFlags(t *testing.T) {
@@ -27,11 +25,12 @@ func TestRestoreFlags(t *testing.T) {
 	}{
 		{"restore snapshot.db --name a --initial-advertise-peer-urls https://127.0.0.1:1 --initial-cluster-token t --wal-dir w --initial-memory-map-size 1" + cluster, exitOK, "into a.braid"},
 		{"restore snapshot.db --name alone --region-split-keys m,0x01", exitOK, "into alone.braid"},
-		{"restore snapshot.db --name b --data-dir three --region-replicas 3" + cluster, exitOK, "start the nodes with --region-replicas=3"},
+		{"restore snapshot.db --name b --data-dir three --region-replicas 3" + cluster, exitOK, "will have 3 replicas per region"},
 		{"restore snapshot.db --name c" + cluster, exitUsage, `couldn't find local name "c"`},
 		{"restore snapshot.db --name b --initial-advertise-peer-urls https://127.0.0.1:1" + cluster, exitUsage, "missing from"},
 		{"restore snapshot.db --name b --region-replicas 2" + cluster, exitUsage, "must be 3, 5 or 7"},
-		{"restore snapshot.db --region-replicas 3", exitUsage, "needs --initial-cluster"},
+		{"restore snapshot.db --region-replicas 4", exitUsage, "must be 3, 5 or 7"},
+		{"restore snapshot.db --data-dir unknown", exitOK, "does not record its number of replicas per region; assuming 5"},
 		{"restore snapshot.db --region-split-keys a,a", exitUsage, "given twice"},
 		{"restore snapshot.db --region-split-keys a --single-group", exitUsage, "exclude each other"},
 		{"restore killed --prefix= --to-revision 2", exitUsage, "--prefix is empty"},
@@ -84,34 +83,6 @@ func TestRestoreBesideEtcdsDefaultDirectory(t *testing.T) {
 		if status, stdout, stderr := runLine(args); status != exitOK || !strings.Contains(stdout, want) {
 			t.Errorf("%s: status %d, %q, %q", args, status, stdout, stderr)
 		}
-	}
-}
-
-func TestWarningAboutRegionReplicas(t *testing.T) {
-	for _, c := range []struct {
-		members, asked, recorded int
-		warns                    bool
-	}{
-		{6, 3, 3, false}, // shares of a backup
-		{3, 5, 0, false}, // the nodes' default
-		{5, 5, 0, false},
-		{3, 0, 0, false}, // --single-group
-		{3, 3, 0, true},  // a fourth member would get every region
-		{6, 5, 0, true},  // a snapshot is never divided
-	} {
-		o := restore.Options{Replicas: c.asked, Cluster: &datadir.InitialCluster{Founders: make([]pdpb.Store, c.members)}}
-		var r restore.Result
-		r.Replicas = c.recorded
-		if ignoredReplicas(&o, &r) != c.warns {
-			t.Errorf("%+v", c)
-		}
-	}
-	dir, _ := etcdfixture.Unpack(t, "3.7")
-	t.Chdir(dir)
-	var out bytes.Buffer
-	args := strings.Fields("restore snapshot.db --name a --region-replicas 5 --initial-cluster a=https://127.0.0.1:1,b=https://127.0.0.1:2")
-	if status := runCommand(args, &out, &out); status != exitOK || strings.Contains(out.String(), "--region-replicas") {
-		t.Errorf("status %d, %q", status, &out)
 	}
 }
 

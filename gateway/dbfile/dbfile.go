@@ -52,12 +52,17 @@ const NameBytesMax = bbolt.MaxKeySize
 // WholeKey is in the meta bucket of a file that has the deletions of its revision.
 const WholeKey = "braidWholeRevision"
 
+// ReplicasKey is in the meta bucket of a file that records Meta.RegionReplicas, as one byte.
+const ReplicasKey = "braidRegionReplicas"
+
 // Meta is what the file says of the cluster that it comes from. A restore replaces the members.
 type Meta struct {
 	Index, Term uint64 // of the log
 	Version     string // of cluster and storage, like "3.7.0"
 	Members     []*pb.Member
 	Auth        []pdpb.Setting // users and roles, as BUCKET/KEY
+	// RegionReplicas is 0 if it is unknown.
+	RegionReplicas int
 }
 
 // Writer makes one file.
@@ -244,6 +249,11 @@ func (w *Writer) writeMeta(tx *bbolt.Tx, m Meta) error {
 	}
 	if w.whole {
 		if err := put("meta", WholeKey, []byte{1}); err != nil {
+			return err
+		}
+	}
+	if m.RegionReplicas > 0 {
+		if err := put("meta", ReplicasKey, []byte{byte(m.RegionReplicas)}); err != nil {
 			return err
 		}
 	}

@@ -37,6 +37,8 @@ type Manifest struct {
 	// Whole says that Deleted has all keys that the revision deleted. Releases before 0.4 have neither.
 	Whole   bool     `json:"whole,omitempty"`
 	Deleted [][]byte `json:"deleted,omitempty"`
+	// RegionReplicas is the cluster's setting. It is 0 for etcd, and for releases through 0.9.
+	RegionReplicas int `json:"regionReplicas,omitempty"`
 }
 
 // File describes one file of records.

@@ -45,6 +45,8 @@ type Server struct {
 	Source    Source
 	Auth      func(context.Context) ([]pdpb.Setting, error)
 	Regions   func() []pdpb.Descriptor // by start key
+	// Replicas, if set, returns the number of replicas per region.
+	Replicas func() int
 	// Deletions, if set, returns the keys that a revision deleted, unless they exceed a size.
 	Deletions func(ctx context.Context, rev mvcc.Revision, bytesMax int) ([][]byte, error)
 	Logger    *zap.Logger
@@ -127,6 +129,9 @@ func (e *export) Begin(rev mvcc.Revision) error {
 	keys := e.estimateKeys()
 	h := NewHeader(s.ClusterID, rev, settings, s.Regions())
 	h.EstimatedKeys = keys
+	if s.Replicas != nil {
+		h.RegionReplicas = int32(s.Replicas())
+	}
 	if s.Deletions != nil {
 		h.Deleted, err = s.Deletions(ctx, rev, deletedBytesMax)
 		if h.Whole = err == nil; err != nil {

@@ -223,7 +223,7 @@ func (w *Writer) begin(h *backuppb.Header) (err error) {
 		return err
 	}
 	w.manifest = Manifest{ClusterID: fmt.Sprintf("%x", h.ClusterId), Revision: h.Revision, Created: time.Now().UTC().Truncate(time.Second),
-		Whole: h.Whole, Deleted: h.Deleted}
+		Whole: h.Whole, Deleted: h.Deleted, RegionReplicas: int(h.RegionReplicas)}
 	w.lastKey, w.keys, w.estimate, w.leases = nil, 0, h.EstimatedKeys, map[int64]*backuppb.Lease{}
 	w.splitKeys = h.SplitKeys
 	if w.manifest.Auth, err = writeAll(w, authFile, h.Auth); err != nil {

@@ -297,7 +297,7 @@ func (r *Recovery) build(ctx context.Context, dir string, generation uint64) err
 		a := auth.AlarmOf(s)
 		return a != nil && slices.ContainsFunc(r.Plan.Removed, func(m pdpb.Store) bool { return uint64(m.ID) == a.MemberID })
 	})
-	restored.Recovered = true
+	restored.Recovered, restored.RegionReplicas = true, r.directory.RegionReplicas()
 	restored.Term = r.highestTerm() + unseenTerms
 	for _, d := range r.directory.Regions[1:] {
 		restored.SplitKeys = append(restored.SplitKeys, d.Span.Start)

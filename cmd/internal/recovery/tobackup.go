@@ -79,6 +79,7 @@ func (r *Recovery) export(ctx context.Context) error {
 	}
 	first := &backuppb.ExportResponse{Header: backup.NewHeader(r.Plan.ClusterID, r.Plan.FirstRevision, r.directory.Settings, r.directory.Regions)}
 	first.Header.Whole = true // a raised revision has no changes
+	first.Header.RegionReplicas = int32(r.directory.RegionReplicas())
 	for id, l := range leases {
 		first.Leases = append(first.Leases, &backuppb.Lease{Id: id, Ttl: l.ttl, Remaining: l.remaining})
 	}

@@ -128,10 +128,11 @@ type Header struct {
 	Auth          []*Setting             `protobuf:"bytes,4,rep,name=auth,proto3" json:"auth,omitempty"`
 	SplitKeys     [][]byte               `protobuf:"bytes,5,rep,name=split_keys,json=splitKeys,proto3" json:"split_keys,omitempty"` // the region boundaries that an operator chose, ascending
 	// Whole says that deleted has all keys that the revision deleted.
-	Whole         bool     `protobuf:"varint,6,opt,name=whole,proto3" json:"whole,omitempty"`
-	Deleted       [][]byte `protobuf:"bytes,7,rep,name=deleted,proto3" json:"deleted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Whole          bool     `protobuf:"varint,6,opt,name=whole,proto3" json:"whole,omitempty"`
+	Deleted        [][]byte `protobuf:"bytes,7,rep,name=deleted,proto3" json:"deleted,omitempty"`
+	RegionReplicas int32    `protobuf:"varint,8,opt,name=region_replicas,json=regionReplicas,proto3" json:"region_replicas,omitempty"` // 0 if unknown
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Header) Reset() {
@@ -211,6 +212,13 @@ func (x *Header) GetDeleted() [][]byte {
 		return x.Deleted
 	}
 	return nil
+}
+
+func (x *Header) GetRegionReplicas() int32 {
+	if x != nil {
+		return x.RegionReplicas
+	}
+	return 0
 }
 
 type Key struct {
@@ -479,7 +487,7 @@ const file_cmd_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\x0eExportResponse\x12/\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.braid.backup.v1.HeaderR\x06header\x12(\n" +
 	"\x04keys\x18\x02 \x03(\v2\x14.braid.backup.v1.KeyR\x04keys\x12.\n" +
-	"\x06leases\x18\x03 \x03(\v2\x16.braid.backup.v1.LeaseR\x06leases\"\xe7\x01\n" +
+	"\x06leases\x18\x03 \x03(\v2\x16.braid.backup.v1.LeaseR\x06leases\"\x90\x02\n" +
 	"\x06Header\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1a\n" +
@@ -489,7 +497,8 @@ const file_cmd_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\n" +
 	"split_keys\x18\x05 \x03(\fR\tsplitKeys\x12\x14\n" +
 	"\x05whole\x18\x06 \x01(\bR\x05whole\x12\x18\n" +
-	"\adeleted\x18\a \x03(\fR\adeleted\"\xa9\x01\n" +
+	"\adeleted\x18\a \x03(\fR\adeleted\x12'\n" +
+	"\x0fregion_replicas\x18\b \x01(\x05R\x0eregionReplicas\"\xa9\x01\n" +
 	"\x03Key\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12'\n" +
 	"\x0fcreate_revision\x18\x02 \x01(\x03R\x0ecreateRevision\x12!\n" +

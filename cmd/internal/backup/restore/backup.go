@@ -49,9 +49,10 @@ func (res *Result) describe(ctx context.Context, b *backup.Reader, content strin
 			res.AutoSplitKeys = append(res.AutoSplitKeys, r.Start)
 		}
 	}
-	if o.Cluster != nil && o.Replicas < len(o.Cluster.Founders) {
-		res.Replicas = o.Replicas
+	if err := res.chooseReplicas(o, b.RegionReplicas); err != nil {
+		return err
 	}
+	res.Replicas = res.shareReplicas(o)
 	// Members that divided the ranges differently must refuse each other. The cluster id covers the founders.
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d", content, res.Replicas))
 	res.ID = idOf(sum[:])

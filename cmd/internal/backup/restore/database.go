@@ -50,6 +50,9 @@ func (res *Result) checkAlarms(c *snapfile.Content) error {
 func readDatabase(ctx context.Context, db *bbolt.DB, staging string, o Options, res *Result) error {
 	return snapfile.Read(db, func(c *snapfile.Content) error {
 		res.Revision, res.Floor = c.Revision, c.Floor
+		if err := res.chooseReplicas(o, c.RegionReplicas()); err != nil {
+			return err
+		}
 		if err := res.allowForLoss(o, c.Revision); err != nil {
 			return err
 		}

@@ -43,8 +43,10 @@ type Options struct {
 	AcceptUnknownUsers bool
 	// SkipHash takes a database file without a checksum, as it lies in an etcd's data directory.
 	SkipHash bool
-	// Cluster is optional. With it, Replicas limits the restore of a backup to this member's ranges; 0 restores all.
-	Cluster  *datadir.InitialCluster
+	// Cluster is optional. With it, a backup may be divided among the members, unless SingleGroup is set.
+	Cluster     *datadir.InitialCluster
+	SingleGroup bool
+	// Replicas, unless 0, replaces the source's number of replicas per region.
 	Replicas int
 	// SplitKeys are ascending region boundaries, in addition to those of a backup.
 	SplitKeys [][]byte

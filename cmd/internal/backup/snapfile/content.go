@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/gateway/dbfile"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
@@ -55,6 +56,16 @@ func ReadTx(tx *bbolt.Tx, read func(*Content) error) error {
 	c.Floor = max(metaRevision(tx, "scheduledCompactRev"), metaRevision(tx, "finishedCompactRev"))
 	c.Revision = max(c.Revision, c.Floor)
 	return read(c)
+}
+
+// RegionReplicas returns the number of replicas that a snapshot of Braid records, or 0.
+func (c *Content) RegionReplicas() int {
+	if meta := c.tx.Bucket([]byte("meta")); meta != nil {
+		if v := meta.Get([]byte(dbfile.ReplicasKey)); len(v) == 1 {
+			return int(v[0])
+		}
+	}
+	return 0
 }
 
 // metaRevision returns a revision of the meta bucket, or -1.

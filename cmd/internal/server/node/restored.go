@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -88,8 +89,11 @@ func (n *Node) checkRestoredShare() error {
 
 // initialReplicas is the number of voters of a region in a new cluster.
 func (n *Node) initialReplicas() int {
-	if n.restoredShare() {
+	switch {
+	case n.restoredShare():
 		return n.restored.Replicas
+	case n.restored == nil || n.cfg.RegionReplicasGiven:
+		return n.cfg.RegionReplicas
 	}
-	return n.cfg.RegionReplicas
+	return cmp.Or(n.restored.RegionReplicas, n.cfg.RegionReplicas)
 }

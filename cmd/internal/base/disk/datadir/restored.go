@@ -31,6 +31,8 @@ type Restored struct {
 type Origin struct {
 	// Cluster, if set, replaces the initial cluster flags.
 	Cluster *InitialCluster `json:",omitempty"`
+	// RegionReplicas, unless 0, replaces the default of --region-replicas. It is the old cluster's, or the restore's flag.
+	RegionReplicas int `json:",omitempty"`
 	// Replicas is set if the directory holds only this member's share of the ranges, for that number of replicas. The
 	// cluster must then bootstrap with exactly that placement.
 	Replicas int `json:",omitempty"`
