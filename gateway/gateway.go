@@ -163,6 +163,8 @@ type Config struct {
 	// temporary directory by default. SnapshotSpace says how many bytes they may take there; nil: enough.
 	SnapshotDir   func() string
 	SnapshotSpace func() (uint64, error)
+	// RegionReplicas, if set, returns the number of replicas per region, which snapshots record.
+	RegionReplicas func() int
 	// LiveBytes measures the whole cluster without its history, so that a snapshot that cannot fit writes nothing. Optional.
 	LiveBytes func(context.Context) (int64, error)
 	// StoredBytes is a cheap upper bound of LiveBytes, if one is known. Optional.

@@ -54,6 +54,7 @@ func (n *Node) startGateway() error {
 	}
 	n.registry.MustRegister(n.admin.SizeMetrics())
 	view := &clusterView{n.store.Disk, n}
+	replicas := func() int { return n.oracle.Directory().RegionReplicas() }
 	settings := gateway.Config{
 		Services: gateway.Services{
 			KV: n.router, Leases: n.leases, Watches: n.watches, Auth: n.users, Cluster: view, Membership: n.membership,
@@ -69,7 +70,8 @@ func (n *Node) startGateway() error {
 		DisableJSON:    cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
 		SnapshotDir: func() string { return scratchDir(n.dataDir, n.cfg) }, SnapshotSpace: n.space.SnapshotBytesMax, DataLost: n.disk.Lost(),
-		LiveBytes: n.usage.LiveBytes, StoredBytes: n.store.Disk.StoredByAll,
+		RegionReplicas: replicas,
+		LiveBytes:      n.usage.LiveBytes, StoredBytes: n.store.Disk.StoredByAll,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.peers.Self, n.survey, n.usage, n.limits), ConfirmedPages: []string{usage.PagePath},
 		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe, ObserveKey: n.usage.Observe,
 		KeyedMetrics: gateway.KeyedMetrics{
@@ -83,7 +85,7 @@ func (n *Node) startGateway() error {
 			limitpb.RegisterLimitsServer(s, n.limits)
 			usagepb.RegisterUsageServer(s, n.usage)
 			backups := &backup.Server{ClusterID: n.cluster, Source: n.router, Auth: n.users.Settings, Regions: n.oracle.Regions,
-				Deletions: gateway.Deletions(n.watches, n.users), Logger: n.log}
+				Replicas: replicas, Deletions: gateway.Deletions(n.watches, n.users), Logger: n.log}
 			backups.Register(s)
 			n.recovery.Register(s)
 			n.repair.Checker().Register(s, n.admin.RegionLeader)
