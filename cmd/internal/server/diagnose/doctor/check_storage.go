@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -14,8 +13,6 @@ const (
 	slowSync  = 50 * time.Millisecond // as the mean of at least syncsMin
 	syncsMin  = 5
 	slowWrite = time.Second // as in etcd's log warning
-
-	quotaShare = 0.85
 
 	// History is excessive above both historyRevisions and historyPerKey revisions per live key; a bulk load has
 	// many revisions and nothing to compact. A compaction within compactionAge shows that a client takes care of it.
@@ -116,18 +113,6 @@ func diskSpace(m *doctorpb.Member) *Finding {
 	}
 }
 
-func quota(m *doctorpb.Member) *Finding {
-	s := m.Report.Storage
-	if s.GetQuotaBytes() == 0 || float64(s.LogicalBytes) < quotaShare*float64(s.QuotaBytes) {
-		return nil
-	}
-	return &Finding{
-		Code: "quota-nearly-full", space: true, Severity: Warning, Area: MVCC, Summary: name(m) + " is near its storage quota",
-		Evidence: []string{fmt.Sprintf("it holds %s of %s", humanize.IBytes(s.LogicalBytes), humanize.IBytes(s.QuotaBytes))},
-		Next:     append(compactSteps(m.Report), Step{"Find large key ranges to delete, or raise --quota-backend-bytes.", "braid region list"}),
-	}
-}
-
 func writeStall(m *doctorpb.Member) *Finding {
 	if !m.Report.Storage.GetWriteStalled() {
 		return nil
@@ -137,28 +122,6 @@ func writeStall(m *doctorpb.Member) *Finding {
 		Evidence: append([]string{"the storage engine was blocking writes at both ends of the observation"}, cpuDoubt(m)...),
 		Next:     []Step{{"Look at the engine's backlog.", metrics(m, "^braid_mvcc_engine")}, checkDevice(m)},
 	}
-}
-
-func (c *Cluster) alarms() (findings []Finding) {
-	fenced := slices.ContainsFunc(c.Alarms(), c.isFence)
-	for _, a := range c.Alarms() {
-		if c.isFence(a) {
-			findings = append(findings, fenceFinding(a))
-			continue
-		}
-		f := Finding{
-			Code: "alarm", Severity: Critical, Area: MVCC, Node: c.Name(a.Member), Summary: "the " + a.Type + " alarm is raised: writes are refused",
-			Evidence: []string{"raised for member " + c.Name(a.Member)}, Next: []Step{readLog(c.Name(a.Member))},
-		}
-		if a.Type == "NOSPACE" {
-			f.Area, f.space, f.Next = Disk, true, append(compactSteps(c.newest()), Step{"Return free space to the file system.", "etcdctl defrag --cluster"})
-		}
-		if !fenced { // the command lifts all alarms
-			f.Next = append(f.Next, Step{"Once the cause is fixed, allow writes again.", "etcdctl alarm disarm"})
-		}
-		findings = append(findings, f)
-	}
-	return findings
 }
 
 func misreadRetention(m *doctorpb.Member) *Finding {
