@@ -29,7 +29,10 @@ type browser struct {
 
 type object = map[string]any
 
-func newBrowser(t *testing.T) *browser {
+func newBrowser(t *testing.T) *browser { return newBrowserAt(t, t.TempDir(), object{}) }
+
+// newBrowserAt takes a home directory, which has the browser's certificates, and its preferences.
+func newBrowserAt(t *testing.T, home string, prefs object) *browser {
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM_BIN"), "chromium"))
 	tc.Must(t, err)
 	addr := tc.FreeAddr(t)
@@ -44,6 +47,7 @@ func newBrowser(t *testing.T) *browser {
 		args = append(args, "--no-sandbox")
 	}
 	driver := exec.Command("chromedriver", "--port="+port)
+	driver.Env = append(os.Environ(), "HOME="+home)
 	driver.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	program := tc.Value(proc.StartProgram(driver, filepath.Join(t.TempDir(), "chromedriver.log")))(t)
 	t.Cleanup(func() {
@@ -54,7 +58,7 @@ func newBrowser(t *testing.T) *browser {
 	bounds.Eventually(t, "chromedriver", func(context.Context) error { return b.call("GET", "/status", nil, nil) })
 	var session struct{ SessionID string }
 	tc.Must(t, b.call("POST", "/session", object{"capabilities": object{"alwaysMatch": object{
-		"goog:chromeOptions": object{"binary": chromium, "args": args}, "goog:loggingPrefs": object{"browser": "WARNING"},
+		"goog:chromeOptions": object{"binary": chromium, "args": args, "prefs": prefs}, "goog:loggingPrefs": object{"browser": "WARNING"},
 	}}}, &session))
 	b.url += "/session/" + session.SessionID
 	t.Cleanup(func() { tc.Must(t, b.call("DELETE", "", nil, nil)) })
@@ -116,6 +120,26 @@ func (b *browser) search(text string) {
 	field := "/element/" + b.find("#prefix")[elementKey]
 	b.post(field+"/clear", object{})
 	b.post(field+"/value", object{"text": text + "\ue007"})
+}
+
+// press presses a key together with Control.
+func (b *browser) press(key string) {
+	const control = "\ue009"
+	var actions []object
+	for _, step := range [][2]string{{"keyDown", control}, {"keyDown", key}, {"keyUp", key}, {"keyUp", control}} {
+		actions = append(actions, object{"type": step[0], "value": step[1]})
+	}
+	b.post("/actions", object{"actions": []object{{"type": "key", "id": "keyboard", "actions": actions}}})
+}
+
+// paste copies an element's text into a field through the clipboard, and presses Enter.
+func (b *browser) paste(from, into string) {
+	b.expect("(document.activeElement.blur(), getSelection().selectAllChildren(document.querySelector(arguments[0])), true)", from)
+	b.press("c")
+	b.click(into)
+	b.press("a")
+	b.press("v")
+	b.post("/element/"+b.find(into)[elementKey]+"/value", object{"text": "\ue007"})
 }
 
 func (b *browser) mouse(actions ...object) {

@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -85,17 +86,60 @@ func TestPageUpdatesWhileInUse(t *testing.T) {
 	b.checkConsole()
 }
 
+// n2 serves HTTP on a port of its own, and the others on their client URLs.
 func TestPageOfDeadNodeLinksToOthers(t *testing.T) {
-	c := newCluster(t, 3).start()
-	b := c.openPage("#sort=load")
+	c := newCluster(t, 3)
+	pageOfN2 := "http://" + tc.FreeAddr(t)
+	c.Nodes[1].Args = append(slices.Clip(c.Nodes[1].Args), "--listen-client-http-urls="+pageOfN2)
+	b := c.start().openPage("#sort=load")
+	b.resize(1440, 600)
 	b.awaitText("#summary", "3 of 3")
+	b.expect("(scrollTo(0, document.body.scrollHeight), scrollY > 300)")
 	c.KillNodes(c.Nodes[0])
 	b.awaitText("#error", "Not up to date")
 	b.expectText("#error", "n1, which serves this page, does not respond. Try the page of n2, n3.")
+	b.expect("scrollY > 300 && document.elementFromPoint(innerWidth / 2, 30).id === 'error'")
+	b.expect("document.querySelector('#error a:last-of-type').href === arguments[0]", c.Nodes[2].ClientURL()+"/status/#sort=load")
 	b.screenshot("dead-server")
 	b.click("#error a")
+	b.expect("location.href === arguments[0]", pageOfN2+"/status/#sort=load")
 	b.awaitText("#findings", "n1 is down")
-	b.expect("location.href === arguments[0]", c.Nodes[1].ClientURL()+"/status/#sort=load")
+}
+
+func TestPageFindsCopiedKeys(t *testing.T) {
+	const first, second = "/registry/services/a b/", "/registry/services/a c/"
+	c := newCluster(t, 1, fmt.Sprintf("--region-split-keys=0x%x,0x%x", first, second)).start()
+	for _, key := range []string{first + "key", second + "key", `"quoted"/key`} {
+		tc.Must(t, tc.ErrOf(c.client.Put(t.Context(), key, "v")))
+	}
+	b := c.openPage("")
+	b.paste("#regions tbody tr:nth-child(3) code", "#usage-prefix")
+	b.awaitText("#usage-state", "as of")
+	b.expectText("#usage tbody tr", quotedKey(second+"key"))
+	b.paste("#usage tbody code", "#prefix")
+	b.awaitText("#selection", "1 of 3")
+	b.expectText("#regions tbody td:nth-child(2)", quotedKey(second))
+	b.screenshot("copied-key")
+
+	b.click("#usage-path button")
+	b.awaitText("#usage", quotedKey(`"quoted"/`))
+	b.click(`#usage button:has([title*=quoted])`)
+	b.awaitText("#usage", quotedKey(`"quoted"/key`))
+	b.checkConsole()
+}
+
+func TestPageHasOneCardForFullQuotas(t *testing.T) {
+	c := newCluster(t, 3, "--quota-backend-bytes=1048576").start()
+	for i := 0; tc.ErrOf(c.client.Put(t.Context(), fmt.Sprint("/data/", i), strings.Repeat("v", 50<<10))) == nil; i++ {
+		if i > 100 {
+			t.Fatal("the quota refuses nothing")
+		}
+	}
+	b := c.openPage("")
+	b.awaitText("#findings", "NOSPACE alarm")
+	b.screenshot("quota")
+	b.expect("[...document.querySelectorAll('article')].filter(card => /quota|NOSPACE/.test(card.textContent)).length === 1")
+	b.expectText("#findings", "the storage quota: n")
 }
 
 func TestPageWithInvalidSearch(t *testing.T) {
