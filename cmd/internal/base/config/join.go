@@ -32,6 +32,11 @@ func (j *Join) Credentials() (user, password string, err error) {
 	return readCredentials(j.User, j.PasswordFile, "--join-password-file")
 }
 
+// PasswordHint says what looks wrong with a password from a file, for when a login fails.
+func (j *Join) PasswordHint(password string) string {
+	return passwordHint(password, j.PasswordFile, "--join-password-file")
+}
+
 // JoinTLS returns the settings for connecting to --join. The node's own CA and certificate are the defaults.
 func (c *Config) JoinTLS() transport.TLSInfo {
 	info, own := c.Join.TLS, &c.ClientTLS

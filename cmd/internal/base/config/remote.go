@@ -38,3 +38,18 @@ func readCredentials(login, file, fileFlag string) (user, password string, err e
 	}
 	return login, strings.TrimRight(text, "\r\n"), nil
 }
+
+// passwordHint says what looks wrong with a password that was read from a file, or returns "". Spaces are not removed,
+// because a password may have them.
+func passwordHint(password, file, fileFlag string) string {
+	switch {
+	case file == "":
+	case password == "":
+		return fileFlag + " is empty"
+	case strings.TrimSpace(password) != password:
+		return fileFlag + " has spaces or blank lines around the password, which count as part of it"
+	case strings.ContainsAny(password, "\r\n"):
+		return fileFlag + " has several lines, which all count as the password"
+	}
+	return ""
+}

@@ -12,12 +12,18 @@ import (
 var urlSets = []string{"listen-peer-urls", "listen-client-urls", "listen-client-http-urls", "listen-metrics-urls",
 	"initial-advertise-peer-urls", "advertise-client-urls", "cors"}
 
-// combine returns the value that etcd gives a node's flag that is repeated, and a warning if a value is dropped.
+// endpointLists are the flags that name another cluster's members. etcd has none of them.
+var endpointLists = []string{"join", "standby-of"}
+
+// combine returns the value of a node's flag that is repeated, and a warning if a value is dropped. etcd's flags are
+// read as in etcd.
 func combine(name, earlier, later string) (value, warning string) {
 	isURLSet := slices.Contains(urlSets, name)
 	switch {
 	case name == "feature-gates":
 		return combineGates(earlier, later)
+	case slices.Contains(endpointLists, name) && later != "":
+		return strings.TrimPrefix(earlier+","+later, ","), ""
 	case isURLSet && later != earlier && slices.Contains(strings.Split(earlier, ","), later):
 		return earlier, repeatWarning(name, "a URL that is already listed does not replace the list")
 	case isURLSet && later == "" && name != "cors":

@@ -97,6 +97,9 @@ func TestNoRepeatedFlagIsDroppedSilently(t *testing.T) {
 		if f.Name == "version" || f.Name == "config" || f.Name == "config-file" { // they do not reach readFlags
 			continue
 		}
+		if slices.Contains(endpointLists, f.Name) { // they drop nothing
+			continue
+		}
 		candidates := slices.Concat(samples, f.choices, f.also, []string{f.Default})
 		first := slices.IndexFunc(candidates, func(v string) bool { return f.check(v) == nil })
 		last := slices.IndexFunc(candidates, func(v string) bool {
@@ -125,5 +128,17 @@ func TestRepeatedConfigFileWarns(t *testing.T) {
 	p := parse(t, repeated("config-file", []string{"unread.yaml", "../../../../docs/operations/braid.yaml"}))
 	if !warnsOfRepeat(p, "config-file") {
 		t.Errorf("got %v", p.Notices)
+	}
+}
+
+func TestRepeatedEndpointsAreCombined(t *testing.T) {
+	const a, b = "http://192.0.2.1:1", "http://192.0.2.2:2"
+	for _, name := range []string{"join", "standby-of"} {
+		for want, values := range map[string][]string{a + "," + b: {b, a, b}, a: {b, "", a}, "": {a, ""}} {
+			p := parse(t, repeated(name, values))
+			if got := Lookup(name).value.get(p.Config); got != want || warnsOfRepeat(p, name) != slices.Contains(values, "") {
+				t.Errorf("--%s with %q is %q, with the notices %v; want %q", name, values, got, p.Notices, want)
+			}
+		}
 	}
 }

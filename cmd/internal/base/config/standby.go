@@ -27,19 +27,9 @@ func (s *Standby) Credentials() (user, password string, err error) {
 	return readCredentials(s.User, s.PasswordFile, "--standby-password-file")
 }
 
-// PasswordHint says what looks wrong with a password from a file, for when a login fails. Spaces are not removed,
-// because a password may have them.
+// PasswordHint says what looks wrong with a password from a file, for when a login fails.
 func (s *Standby) PasswordHint(password string) string {
-	switch {
-	case s.PasswordFile == "":
-	case password == "":
-		return "--standby-password-file is empty"
-	case strings.TrimSpace(password) != password:
-		return "--standby-password-file has spaces or blank lines around the password, which count as part of it"
-	case strings.ContainsAny(password, "\r\n"):
-		return "--standby-password-file has several lines, which all count as the password"
-	}
-	return ""
+	return passwordHint(password, s.PasswordFile, "--standby-password-file")
 }
 
 func (c *Config) checkStandby() error {

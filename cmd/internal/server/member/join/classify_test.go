@@ -12,7 +12,7 @@ func TestOnlyLastingErrorsAreRefusals(t *testing.T) {
 		rpctypes.ErrGRPCUserNotFound: true, rpctypes.ErrGRPCPermissionDenied: true,
 		rpctypes.ErrGRPCUnhealthy: false, rpctypes.ErrGRPCNoLeader: false,
 	} {
-		if _, refused := errors.AsType[refusal](classify(err)); refused != want {
+		if _, refused := errors.AsType[refusal](new(Joiner).classify(err)); refused != want {
 			t.Errorf("%v: refused is %t, want %t", err, refused, want)
 		}
 	}

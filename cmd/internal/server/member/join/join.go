@@ -5,6 +5,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,6 +54,7 @@ type Joiner struct {
 	Patience time.Duration
 	Log      *zap.Logger
 
+	passwordHint       string // what looks wrong with the password, if anything
 	responded, checked bool
 }
 
@@ -104,7 +106,7 @@ func (j *Joiner) attempt(ctx context.Context, url string) (Place, error) {
 		return err
 	})
 	if err != nil {
-		return Place{}, classify(err)
+		return Place{}, j.classify(err)
 	}
 	j.responded = true
 	cluster := clusterOf(list)
@@ -131,7 +133,7 @@ func (j *Joiner) add(ctx context.Context, url string, cluster Cluster) (added *p
 		return err
 	})
 	if err != nil {
-		return nil, classify(err)
+		return nil, j.classify(err)
 	}
 	if err := j.checkNotRemoved(pd.RemovedStores); err != nil {
 		return nil, refusal{err}
@@ -143,21 +145,22 @@ func (j *Joiner) add(ctx context.Context, url string, cluster Cluster) (added *p
 		j.checked = true
 	}
 	err = j.Connect.Call(ctx, url, addTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-		resp, err := pb.NewClusterClient(conn).MemberAdd(metadata.AppendToOutgoingContext(ctx, markKey, "1"), &pb.MemberAddRequest{PeerURLs: j.PeerURLs})
+		resp, err := pb.NewClusterClient(conn).MemberAdd(metadata.AppendToOutgoingContext(ctx, markKey, "1", nameKey, j.Name), &pb.MemberAddRequest{PeerURLs: j.PeerURLs})
 		added = resp.GetMember()
 		return err
 	})
-	return added, classify(err)
+	return added, j.classify(err)
 }
 
 // classify turns the errors that waiting cannot cure into refusals.
-func classify(err error) error {
+func (j *Joiner) classify(err error) error {
 	text := status.Convert(err).Message()
 	switch code := status.Code(err); {
 	case code == codes.Unimplemented:
 		return refusal{errors.New("it is not the client URL of a Braid member")}
-	case code == codes.PermissionDenied, text == rpctypes.ErrUserEmpty.Error(), text == rpctypes.ErrUserNotFound.Error(),
-		text == rpctypes.ErrAuthFailed.Error():
+	case text == rpctypes.ErrAuthFailed.Error():
+		return refusal{fmt.Errorf("%s; %s", text, cmp.Or(j.passwordHint, "check --join-user and its password"))}
+	case code == codes.PermissionDenied, text == rpctypes.ErrUserEmpty.Error(), text == rpctypes.ErrUserNotFound.Error():
 		return refusal{fmt.Errorf("%s; --join-user or --join-cert must name a user with the root role", text)}
 	case endpoint.Misconfigured(err):
 		return refusal{fmt.Errorf("%s; check the scheme of --join, and --join-cacert and --join-cert", text)}

@@ -39,6 +39,9 @@ func (c *Candidate) find(members []*pb.Member) (*pb.Member, error) {
 		case m.Name == c.Name:
 			return nil, fmt.Errorf(`the cluster has a member named %q at %q: choose another --name; if this node is to take its place, run "braid store replace %s" with this node's peer URL first`,
 				c.Name, m.PeerURLs, notation.ShellWord(c.Name))
+		case !started(m) && reserves(raftid.StoreID(m.ID), c.Name):
+			return nil, fmt.Errorf(`another node is joining under the name %q at %q: choose another --name; if that join was abandoned, run "etcdctl member remove %x" first`,
+				c.Name, m.PeerURLs, m.ID)
 		}
 	}
 	return nil, nil

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"math/rand/v2"
 	"time"
 
 	"go.uber.org/zap"
@@ -33,9 +31,9 @@ const (
 
 // AddMember returns the id of a new member once it is in the table.
 func (s *Service) AddMember(ctx context.Context, peerURLs []string, learner bool) (uint64, error) {
-	id := 1 + rand.Uint64N(math.MaxUint64)
-	return id, s.submit(ctx, pdpb.Command{
-		Kind: pdpb.AddMember, Member: raftid.StoreID(id), PeerURLs: peerURLs, Learner: learner, LearnersMax: s.cfg.LearnersMax,
+	id := join.NewID(ctx)
+	return uint64(id), s.submit(ctx, pdpb.Command{
+		Kind: pdpb.AddMember, Member: id, PeerURLs: peerURLs, Learner: learner, LearnersMax: s.cfg.LearnersMax,
 	})
 }
 
@@ -195,6 +193,11 @@ func (s *Service) checkAndPropose(ctx context.Context, cmd *pdpb.Command) error 
 }
 
 func (s *Service) check(ctx context.Context, v placement.View, cmd *pdpb.Command) error {
+	if cmd.Kind == pdpb.AddMember {
+		if err := join.CheckName(ctx, v.Directory.Cluster); err != nil {
+			return err
+		}
+	}
 	if s.cfg.Strict {
 		checkStrict := membership.CheckStrict
 		if cmd.Kind == pdpb.AddMember && join.Requested(ctx) {
