@@ -116,6 +116,7 @@ func NewAgent(cfg Config) *Agent {
 	}
 	a.view.Store(&view{id: cfg.Identity, table: tableOf(&cfg.Identity), changed: make(chan struct{})})
 	a.applyConsent()
+	a.logWrongScheme()
 	return a
 }
 
@@ -130,6 +131,21 @@ func (a *Agent) applyConsent() {
 	case slices.ContainsFunc(a.cfg.Admit, own):
 		a.log.Warn("ignoring --admit-member, which was for an earlier start of this member; remove it")
 	}
+}
+
+// logWrongScheme is no refusal, because a cluster that moves to https passes through this state.
+func (a *Agent) logWrongScheme() {
+	id := &a.cfg.Identity
+	listed := admission.WrongScheme(id, a.cfg.PeerURLs, a.cfg.ListenURLs)
+	if listed == nil {
+		return
+	}
+	advice := fmt.Sprintf(`correct --listen-peer-urls, or run "etcdctl member update %s --peer-urls=URL"`, a.self)
+	if id.Joining && admission.IsRestored(id) {
+		advice = "correct --listen-peer-urls, or restore every member again with the right scheme in --initial-cluster"
+	}
+	a.log.Warn("this member's peer URL and its listener differ in scheme, so other members cannot dial it",
+		zap.Strings("peer-urls", listed), zap.Strings("listen-peer-urls", a.cfg.ListenURLs), zap.String("advice", advice))
 }
 
 func tableOf(id *datadir.Identity) *pdpb.Cluster {
