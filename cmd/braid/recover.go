@@ -18,6 +18,7 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/recovery"
 	"braid/cmd/internal/server/diagnose/doctor"
+	"braid/cmd/internal/server/member/peering"
 )
 
 func recoverCommand() *cobra.Command {
@@ -90,6 +91,8 @@ type offlineReport struct {
 	Backup    string       `json:"backup,omitempty"`
 	OldFiles  string       `json:"oldFiles,omitempty"`
 	Plan      *offlinePlan `json:"plan,omitempty"`
+	// RespondingQuorum lists the other members that respond, if they are a quorum.
+	RespondingQuorum []memberJSON `json:"respondingQuorum,omitempty"`
 }
 
 type offlinePlan struct {
@@ -114,6 +117,25 @@ func (r *offlineReport) describe(p *recovery.Plan) {
 			r.Plan.Removed = append(r.Plan.Removed, newMemberJSON(uint64(m.ID), m.Name))
 		}
 	}
+}
+
+// warnOfQuorum refuses nothing, because the directory may be a copy for a drill.
+func (r *offlineReport) warnOfQuorum(ctx context.Context, out io.Writer, dir string) error {
+	id, err := datadir.ReadIdentity(dir)
+	if err != nil || id == nil {
+		return err
+	}
+	var names []string
+	for _, m := range peering.RespondingQuorum(ctx, id) {
+		r.RespondingQuorum = append(r.RespondingQuorum, newMemberJSON(uint64(m.ID), m.Name))
+		names = append(names, doctor.Printable(m.Name))
+	}
+	if len(names) > 0 {
+		fmt.Fprintf(out, "WARNING: a quorum of the cluster responds (%s), so it may need no recovery, and may have later writes.\n"+
+			"The recovered member will not start at a member's URL while that cluster has a leader. To repair one member, use \"braid store replace\".\n",
+			strings.Join(names, ", "))
+	}
+	return nil
 }
 
 func runRecover(cmd *cobra.Command, o recovery.Options, report *offlineReport, yes bool) (err error) {
@@ -156,6 +178,11 @@ func runRecover(cmd *cobra.Command, o recovery.Options, report *offlineReport, y
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	fmt.Fprintln(out, &r.Plan)
+	if o.Backup == "" {
+		if err := report.warnOfQuorum(ctx, out, o.Dir); err != nil {
+			return err
+		}
+	}
 	if report.describe(&r.Plan); report.DryRun {
 		fmt.Fprintln(out, "Dry run: nothing was changed.")
 		return nil

@@ -13,7 +13,8 @@ import (
 
 // ForceNewCluster recovers from dir alone, for --force-new-cluster. It does nothing at a first start, on a sole
 // member, or if the flag is left from the previous start. The caller holds the directory's lock and has called Resume.
-func ForceNewCluster(ctx context.Context, dir string, log *zap.Logger) (err error) {
+// check may forbid the recovery.
+func ForceNewCluster(ctx context.Context, dir string, check func(context.Context, *datadir.Identity) error, log *zap.Logger) (err error) {
 	id, err := datadir.ReadIdentity(dir)
 	if err != nil || id == nil {
 		return err
@@ -21,6 +22,9 @@ func ForceNewCluster(ctx context.Context, dir string, log *zap.Logger) (err erro
 	if id.Forced { // another recovery would drop the members that were added since, and their writes
 		log.Warn(`ignoring --force-new-cluster, which the previous start had too; remove it, and use "braid recover" to recover again`)
 		return nil
+	}
+	if err := check(ctx, id); err != nil {
+		return err
 	}
 	r, err := Prepare(ctx, Options{Dir: dir, Progress: Throttle(func(stage string, done, total int64) {
 		log.Info("recovery in progress", zap.String("stage", stage), zap.Int64("done", done), zap.Int64("total", total))

@@ -5,6 +5,7 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/recovery"
+	"braid/cmd/internal/server/member/peering"
 	"braid/raftstore/raftid"
 	"braid/router"
 )
@@ -18,7 +19,12 @@ func (n *Node) recoverDataDir(ctx context.Context) error {
 	if err := datadir.LocateWAL(n.cfg.DataDir, n.cfg.WALDir); err != nil || !n.cfg.ForceNewCluster {
 		return err
 	}
-	return recovery.ForceNewCluster(ctx, n.cfg.DataDir, n.log)
+	dial, err := n.dialConfig()
+	if err != nil {
+		return err
+	}
+	startup := peering.Startup{Flags: n.cfg, Dial: dial}
+	return recovery.ForceNewCluster(ctx, n.cfg.DataDir, startup.CheckForce, n.log)
 }
 
 // exportLocal serves snapshots without a quorum.

@@ -10,6 +10,7 @@ var all = flag.Bool("all", false, "run the whole table")
 // What nodes say, with the advice that must follow.
 const (
 	superseded    = `superseded by an offline recovery.*aside and keep it.*--join.*member add.*a mistake.*move their directories aside.*replace`
+	hasLeader     = `the old one has a leader.*as its member again.*--supersede-running-cluster`
 	emptyBeside   = `refusing to serve an empty cluster: move this data directory aside.*restore the same backup.*keep that node's data directory`
 	displaced     = `refusing to serve a new cluster at the peer URL of member.*move this data directory aside.*store replace.*--join.*braid recover`
 	notRestored   = `was not restored, and this member was: keep every data directory`
@@ -41,7 +42,13 @@ var short = []row{
 		start(1), launch(2, 3), neverServe(emptyBeside, 2, 3), serve(latest, 1),
 	}},
 	{"forced beside running members", [3]directory{forced, current, current}, []step{
-		start(2, 3), start(1), exit(superseded, 2, 3), serve(latest, 1),
+		start(2, 3), launch(1), refuse(hasLeader, 1), withoutForce(1), start(1), serve(latest, 1, 2, 3),
+		stop(1), replace(forced, 1), supersede(1), start(1), exit(superseded, 2, 3), serve(latest, 1),
+	}},
+	{"recovered beside running members", [3]directory{current, current, current}, []step{
+		start(2, 3), recoverWarns(1, true), replace(recovered, 1), launch(1), refuse(hasLeader, 1), serve(latest, 2, 3),
+		useOldFiles(1), start(1), serve(latest, 1, 2, 3),
+		stop(1, 2), recoverWarns(1, false), replace(recovered, 1), start(1), exit(superseded, 3), serve(latest, 1),
 	}},
 	{"empty and alone at a member's URL", [3]directory{empty, current, current}, []step{
 		start(2, 3), listOnlyItself(1), launch(1), exit(displaced, 1), serve(latest, 2, 3),
@@ -120,16 +127,16 @@ var long = []row{
 		start(1), launch(2, 3), neverServe(superseded, 2, 3), serve(latest, 1), twoGenerations(1),
 	}},
 	{"recovered, all at once", [3]directory{recovered, current, current}, []step{
-		launch(2, 3, 1), exit(superseded, 2, 3), serve(latest, 1),
+		supersede(1), launch(2, 3, 1), exit(superseded, 2, 3), serve(latest, 1),
 	}},
 	{"recovered, then old and empty", [3]directory{recovered, old, empty}, []step{
 		start(1), launch(2), neverServe(superseded, 2), launch(3), neverServe(emptyBeside, 3), serve(latest, 1),
 	}},
 	{"written empty ones, then recovered", [3]directory{recovered, empty, empty}, []step{
-		start(2, 3), serve(absent, 2, 3), start(1), exit(superseded, 2, 3), serve(latest, 1),
+		start(2, 3), serve(absent, 2, 3), supersede(1), start(1), exit(superseded, 2, 3), serve(latest, 1),
 	}},
 	{"recovered behind a partition that heals", [3]directory{recovered, current, current}, []step{
-		point(1, nowhere), start(1, 2, 3), twoGenerations(1), point(1, 1), exit(superseded, 2, 3), serve(latest, 1),
+		point(1, nowhere), supersede(1), start(1, 2, 3), twoGenerations(1), point(1, 1), exit(superseded, 2, 3), serve(latest, 1),
 	}},
 	{"only the doctor reaches both", [3]directory{recovered, current, current}, []step{
 		start(2, 3), point(1, nowhere), point(2, nowhere), stop(3), point(3, nowhere), start(1), oneGeneration(1), twoGenerations(1, 2),

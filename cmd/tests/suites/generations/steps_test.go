@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -119,6 +120,36 @@ func listOnlyItself(node int) step {
 	return each([]int{node}, func(_ *scene, m *machine) { m.InitialCluster = m.Name + "=" + m.PeerURL() })
 }
 
+// supersede lets a recovered node stop a cluster that has a leader.
+func supersede(node int) step {
+	return each([]int{node}, func(_ *scene, m *machine) { m.Args = append(m.Args, "--supersede-running-cluster") })
+}
+
+// withoutForce removes --force-new-cluster.
+func withoutForce(node int) step {
+	return each([]int{node}, func(_ *scene, m *machine) {
+		m.Args = slices.DeleteFunc(m.Args, func(arg string) bool { return arg == "--force-new-cluster" })
+	})
+}
+
+// recoverWarns checks whether "braid recover" names a responding quorum before it asks.
+func recoverWarns(node int, want bool) step {
+	return each([]int{node}, func(s *scene, m *machine) {
+		cmd := bounds.Run(s.T, s.Bin, "recover", "--data-dir="+m.DataDir())
+		cmd.Fails("not confirmed")
+		if strings.Contains(cmd.Stdout(), "a quorum of the cluster responds") != want {
+			s.T.Fatalf("want a warning of a quorum: %t; got %s", want, cmd)
+		}
+	})
+}
+
+// useOldFiles gives a recovered node the files that the recovery has kept.
+func useOldFiles(node int) step {
+	return each([]int{node}, func(s *scene, m *machine) {
+		m.Data = tc.Value(filepath.Glob(filepath.Join(m.DataDir(), "pre-recovery-*")))(s.T)[0]
+	})
+}
+
 func existing(nodes ...int) step {
 	return each(nodes, func(_ *scene, m *machine) { m.Existing = true })
 }
@@ -232,6 +263,16 @@ func neverServe(reason string, nodes ...int) step {
 		each(nodes, (*scene).checkNotReady)(s)
 		exit(reason, nodes...)(s)
 	}
+}
+
+// refuse is neverServe for a node whose directory may have no log yet.
+func refuse(reason string, node int) step {
+	return each([]int{node}, func(s *scene, m *machine) {
+		say("(?m)^braid: |"+proc.ReadyLine, node)(s)
+		s.checkNotReady(m)
+		say("(?m)^braid: .*"+reason, node)(s)
+		tc.Value(m.ExitCode(bounds.Context(s.T)))(s.T)
+	})
 }
 
 func twoGenerations(endpoints ...int) step { return doctor(true, endpoints) }

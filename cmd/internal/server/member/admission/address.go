@@ -24,6 +24,11 @@ func hasAddress(id *datadir.Identity, member raftid.StoreID, s *admissionpb.Stat
 	return isMember(id, member) && (ShareURL(advertised, slices.Concat(listed, aliases)) || ShareURL(addresses(s.GetListenUrls()), listed))
 }
 
+// OtherAddresses returns the URLs whose addresses none of own has.
+func OtherAddresses(urls, own []string) []string {
+	return slices.DeleteFunc(slices.Clone(urls), func(u string) bool { return ShareURL(addresses([]string{u}), addresses(own)) })
+}
+
 // addresses reduces URLs to one spelling of their hosts and ports. A Unix socket's URL stays as it is.
 func addresses(urls []string) []string {
 	list := slices.Clone(urls)

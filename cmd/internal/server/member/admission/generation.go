@@ -9,6 +9,7 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/notation"
 	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
@@ -112,4 +113,14 @@ func peerURLs(id *datadir.Identity, member raftid.StoreID) []string {
 		}
 	}
 	return nil
+}
+
+// WouldSupersede reports whether the described cluster stops (N9) once it finds a node of a lineage with these URLs.
+func WouldSupersede(d *admissionpb.Description, cluster uint64, lineage datadir.Lineage, advertised, listening []string) bool {
+	old, err := Described(d)
+	if err != nil || old.ClusterID != cluster || !slices.Contains(lineage.Ancestors, old.Terms) {
+		return false
+	}
+	self := &admissionpb.Status{PeerUrls: advertised, ListenUrls: listening}
+	return slices.ContainsFunc(Members(&old), func(m pdpb.Member) bool { return hasAddress(&old, m.ID, self) })
 }

@@ -63,6 +63,9 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 	if err != nil {
 		return id, err
 	}
+	if err := s.checkRecovered(ctx, &id); err != nil {
+		return id, err
+	}
 	if id.Claim == 0 {
 		id.Terms = s.terms(id.Mode)
 	}
