@@ -27,6 +27,7 @@ func TestImportIsNotRepeatedByAccident(t *testing.T) {
 	refusesAfterLoss()
 
 	addRecord(t, im.Dir.Database(), "other", []byte("k"), []byte("v")) // etcd has run
-	checkImport(t, im, want, 0)
+	check(t, im.Run(t.Context()))
+	checkFixture(t, im.Dir.Data, want, 0)
 	refusesAfterLoss()
 }
