@@ -56,7 +56,7 @@ var short = []row{
 		start(2, 3), replace(recovered, 1), start(1), say(rival, 1), serve(absent, 1), serve(latest, 2, 3),
 	}},
 	{"empty and alone behind a wrong name", [3]directory{current, current, current}, []step{
-		listOnlyItself(4), start(4), point(1, 4), start(2, 3), say(rival, 4), serve(absent, 4), stop(4), start(4),
+		listOnlyItself(4), start(4), point(1, 4), start(2, 3), say("peer URL leads to another node", 2, 3), serve(absent, 4), stop(4), start(4),
 	}},
 	{"restored, then empty ones", [3]directory{restored, empty, empty}, []step{
 		launch(1), listening(1), launch(2, 3), neverServe(emptyBeside, 2, 3),
