@@ -118,6 +118,9 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	version := cfg.Cluster.StorageVersion()
 	meta.Auth = auth.Records(meta.Auth)
 	meta.Index, meta.Term, meta.Version = cfg.Cluster.RaftAppliedIndex(), cfg.Cluster.RaftTerm(), version
+	if cfg.RegionReplicas != nil {
+		meta.RegionReplicas = cfg.RegionReplicas()
+	}
 	if err := file.Finish(ctx, meta); err != nil {
 		return err
 	}
