@@ -59,7 +59,7 @@ the restored leases run out without renewals. For a migration that loses no writ
 
 With --prefix, it makes no directory. It returns the keys with that prefix to the target, in a running cluster.
 
-With --etcd-snapshot, it writes a backup or a target as a snapshot file for etcd 3.7, with the same revision, all leases and
+With --etcd-snapshot, it writes a backup or a target as a snapshot file for etcd 3.5 to 3.7, with the same revision, all leases and
 users, and no history. It needs no cluster, and free space for twice the file. --include-prefix and --exclude-prefix
 divide the keys among several files.`,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -58,7 +58,7 @@ const ReplicasKey = "braidRegionReplicas"
 // Meta is what the file says of the cluster that it comes from. A restore replaces the members.
 type Meta struct {
 	Index, Term uint64 // of the log
-	Version     string // of cluster and storage, like "3.7.0"
+	Version     string // of cluster and storage, like "3.7.0"; without one, etcd takes the file for one of 3.5
 	Members     []*pb.Member
 	Auth        []pdpb.Setting // users and roles, as BUCKET/KEY
 	// RegionReplicas is 0 if it is unknown.
@@ -252,6 +252,11 @@ func (w *Writer) writeMeta(tx *bbolt.Tx, m Meta) error {
 			return err
 		}
 	}
+	if m.Version != "" {
+		if err := errors.Join(put("meta", "storageVersion", []byte(m.Version)), put("cluster", "clusterVersion", []byte(m.Version))); err != nil {
+			return err
+		}
+	}
 	if m.RegionReplicas > 0 {
 		if err := put("meta", ReplicasKey, []byte{byte(m.RegionReplicas)}); err != nil {
 			return err
@@ -262,10 +267,8 @@ func (w *Writer) writeMeta(tx *bbolt.Tx, m Meta) error {
 		put("meta", "consistent_index", be(m.Index)),
 		put("meta", "term", be(m.Term)),
 		put("meta", "confState", state),
-		put("meta", "storageVersion", []byte(m.Version)),
 		put("meta", "scheduledCompactRev", compacted),
 		put("meta", "finishedCompactRev", compacted),
-		put("cluster", "clusterVersion", []byte(m.Version)),
 	)
 }
 

@@ -29,8 +29,6 @@ import (
 )
 
 const (
-	// storageVersion is the format that package dbfile writes.
-	storageVersion = "3.7.0"
 	// suggestedQuota is the most that etcd suggests.
 	suggestedQuota = 8 << 30
 	scratchSuffix  = ".braid-partial"
@@ -54,7 +52,7 @@ type Result struct {
 // Print describes the file to an operator.
 func (r *Result) Print(out io.Writer) {
 	fmt.Fprintf(out, "wrote revision %d to %s: %s, keys: %d, leases: %d\n", r.Revision, r.File, humanize.IBytes(uint64(r.Bytes)), r.Keys, r.Leases)
-	fmt.Fprintln(out, `restore it with "etcdutl snapshot restore" of etcd 3.7; if clients have seen later revisions, add --bump-revision and --mark-compacted`)
+	fmt.Fprintln(out, `restore it with "etcdutl snapshot restore" of the etcd that will run it, 3.5 to 3.7; if clients have seen later revisions, add --bump-revision and --mark-compacted`)
 	for _, warning := range r.Warnings {
 		fmt.Fprintln(out, "warning:", warning)
 	}
@@ -106,7 +104,8 @@ func write(ctx context.Context, rev mvcc.Revision, o *Options, read restore.Opti
 		return nil, err
 	}
 	db.Progress = read.Stage(readPercent, writtenPercent).Progress
-	if err := db.Finish(ctx, dbfile.Meta{Version: storageVersion, Auth: state.Settings}); err != nil {
+	// The file names no version, because an older etcd would exit on it.
+	if err := db.Finish(ctx, dbfile.Meta{Auth: state.Settings}); err != nil {
 		return nil, err
 	}
 	if err := save(ctx, db, scratch, o.File, read.Stage(writtenPercent, 100).Progress); err != nil {

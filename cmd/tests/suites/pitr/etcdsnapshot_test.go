@@ -11,6 +11,7 @@ import (
 	etcdutl "go.etcd.io/etcd/etcdutl/v3/snapshot"
 	"go.uber.org/zap"
 
+	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/randomhistory"
 	tc "braid/cmd/tests/testcluster"
 )
@@ -43,6 +44,42 @@ func (s etcdSnapshot) startEtcd(t *testing.T) *cluster {
 		SnapshotPath: s.File, Name: n.Name, OutputDataDir: n.DataDir(), PeerURLs: []string{n.PeerURL()}, InitialCluster: n.InitialCluster, InitialClusterToken: "back",
 	}))
 	return c.start()
+}
+
+// startOlderEtcd is startEtcd with the programs of an earlier line.
+func (s etcdSnapshot) startOlderEtcd(t *testing.T, version string) *cluster {
+	c := newCluster(t, tc.Value(etcdbin.OlderEtcd(version))(t), 1)
+	n := c.Nodes[0]
+	bounds.Run(t, tc.Value(etcdbin.OlderEtcdutl(version))(t), "snapshot", "restore", s.File, "--name", n.Name, "--data-dir", n.DataDir(),
+		"--initial-advertise-peer-urls", n.PeerURL(), "--initial-cluster", n.InitialCluster).Succeeds()
+	return c.start()
+}
+
+func TestRestoreToOlderEtcd(t *testing.T) {
+	tc.SkipIfShort(t) // it builds four programs
+	ctx, source, r := t.Context(), newBraid(t, 1).start(), newRepository(t)
+	lease := tc.Value(source.client.Grant(ctx, 1000))(t).ID
+	source.put("a", "1", clientv3.WithLease(lease))
+	source.put("gone", "")
+	source.EnableAuth(randomhistory.RootPassword)
+	source.client = source.Dial(source.Nodes...)
+	rev := tc.Value(source.client.Delete(ctx, "gone"))(t).Header.Revision
+	r.run("backup", "--endpoints="+source.Nodes[0].Endpoint(), "--user=root:"+randomhistory.RootPassword)
+	// Without its deletion, a stand-in marks the revision.
+	for _, s := range []etcdSnapshot{r.etcdSnapshot(), r.etcdSnapshot("--include-prefix=a")} {
+		for _, version := range etcdbin.OlderVersions {
+			etcd := s.startOlderEtcd(t, version)
+			if l := tc.Value(etcd.client.TimeToLive(ctx, lease, clientv3.WithAttachedKeys()))(t); l.GrantedTTL != 1000 || len(l.Keys) != 1 {
+				t.Errorf("%s: the lease is %+v", version, l)
+			}
+			if !tc.Value(etcd.client.AuthStatus(ctx))(t).Enabled || etcd.put("new", "") != rev+1 {
+				t.Errorf("%s: etcd lacks authentication, or does not continue at revision %d", version, rev+1)
+			}
+			etcd.stop()
+			etcd.start().expect("a=1 new=")
+			etcd.wipe()
+		}
+	}
 }
 
 func (c *cluster) keysAndEvents(rev int64) string {
