@@ -48,6 +48,7 @@ func New(flags *config.Config, peerURLs []string, check func(context.Context, Cl
 	if err != nil {
 		return nil, err
 	}
+	j.passwordHint = flags.Join.PasswordHint(password)
 	info := flags.JoinTLS()
 	tls, err := trust.ClientConfig(info)
 	if err != nil {
