@@ -101,9 +101,11 @@ func TestAnonymousCallersSeeNoKeys(t *testing.T) {
 				}
 			}
 			check("/metrics without authentication", get("/metrics", ""), tt.forRoot)
+			_, rebound := n.sendHTTP(http.MethodGet, "/metrics", "", "Host", "rebound.test")
+			check("/metrics under an unknown name", rebound, tt.forAnyone)
 			metricsPort := func() string {
 				listener := httptest.NewRecorder()
-				n.n.pages.front.MetricsHandler().ServeHTTP(listener, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+				n.n.pages.front.MetricsHandler().ServeHTTP(listener, httptest.NewRequest(http.MethodGet, "http://localhost/metrics", nil))
 				return listener.Body.String()
 			}
 			check("the metrics port without authentication", metricsPort(), tt.forRoot)
@@ -120,6 +122,8 @@ func TestAnonymousCallersSeeNoKeys(t *testing.T) {
 			}
 			check("/metrics for root", get("/metrics", root), tt.forRoot)
 			check("/debug/vars for root", get("/debug/vars", root), true)
+			_, vars := n.sendHTTP(http.MethodGet, "/debug/vars", "", "Host", "any.test", "Authorization", root)
+			check("/debug/vars for root under an unknown name", vars, true)
 		})
 	}
 }
