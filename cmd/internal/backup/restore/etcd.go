@@ -44,6 +44,9 @@ func (im *Import) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := im.checkNotLost(); err != nil {
+		return err
+	}
 	if restored != nil || exists(dir, datadir.IdentityFile) {
 		return im.checkUnchanged(restored)
 	}
@@ -56,9 +59,6 @@ func (im *Import) Run(ctx context.Context) error {
 	if datadir.HasWAL(dir) || exists(dir, datadir.StateDir) && !exists(dir, datadir.RestoringDir) {
 		return fmt.Errorf("data directory %s holds etcd's files and a store without %s: bring that file back, or move %s and %s away to import etcd's files",
 			dir, datadir.IdentityFile, im.ownWAL(), datadir.StateDir)
-	}
-	if err := im.checkNotImported(); err != nil {
-		return err
 	}
 	if err := im.run(ctx); err != nil {
 		return fmt.Errorf("data directory %s was written by etcd and cannot be imported: %w", dir, err)
@@ -92,12 +92,8 @@ func (im *Import) checkUnchanged(r *datadir.Restored) error {
 		return nil
 	}
 	now, err := im.Dir.Fingerprint()
-	if err != nil || now == "" {
+	if err != nil || now == "" || now == r.EtcdFingerprint {
 		return err
-	}
-	if now == r.EtcdFingerprint {
-		im.noteImport(now) // an earlier release has left no note, nor has a crash
-		return nil
 	}
 	return fmt.Errorf("%s has changed since it was imported: %s", im.Dir.Database(), advice)
 }
@@ -149,7 +145,6 @@ func (im *Import) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	im.noteImport(res.EtcdFingerprint)
 	im.Logger.Info("imported etcd data directory; etcd's files are unchanged and no longer used", zap.String("path", im.Dir.Member()),
 		zap.Int64("revision", int64(res.Revision)), zap.Int64("keys", res.Keys), zap.Int64("leases", res.Leases),
 		zap.Bool("raise-revision", res.RaiseAbove > 0), zap.Bool("leases-renewable", !res.LeasesRetired), zap.Duration("took", time.Since(began)))

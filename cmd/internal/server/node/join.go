@@ -12,6 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/peering"
@@ -49,6 +50,7 @@ func (n *Node) openIdentity(ctx context.Context, ports *ports) (s *peering.Start
 	if n.identity, err = s.Open(ctx); err != nil {
 		return nil, err
 	}
+	restore.NoteImport(n.cfg.DataDir, n.restored, n.log)
 	if err := datadir.CreateWAL(n.cfg.DataDir, n.cfg.WALDir, n.log); err != nil {
 		return nil, fmt.Errorf("failed to create the WAL in --wal-dir: %w", err)
 	}

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -60,6 +61,13 @@ func HasWAL(dir string) bool {
 	}
 	entries, err := os.ReadDir(folder)
 	return err != nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" && !etcdWALFile.MatchString(e.Name()) })
+}
+
+// HasState reports whether dir has files of a state engine, or may have.
+func HasState(dir string) bool {
+	folder := filepath.Join(dir, StateDir)
+	_, err := os.Lstat(folder)
+	return !errors.Is(err, fs.ErrNotExist) && !IsEmpty(folder)
 }
 
 // etcdWALFile matches etcd's segments, the one that it has allocated in advance, and the copy that it makes in a repair.

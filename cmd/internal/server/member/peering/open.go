@@ -52,6 +52,8 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 	switch unused := datadir.CheckUnused(dir); {
 	case stored == nil && unused != nil:
 		return id, unused
+	case stored == nil && s.Restored != nil && !datadir.HasState(dir):
+		return id, fmt.Errorf("data directory %s was restored, but its %s folder is gone: bring it back, or move the directory aside and restore again or replace the member", dir, datadir.StateDir)
 	case stored == nil:
 		id, err = s.create(ctx, datadir.Identity{})
 	case stored.Joining && unused == nil && (s.bootstrapping(stored) || stored.Claim != 0):
