@@ -59,6 +59,8 @@ type watchStream struct {
 	quick  bool // the last response had no more than the events of the one before, and they are small
 	memory watchMemory
 	sent   uint // responses with events
+	// fragmented is set while a revision is partly sent.
+	fragmented bool
 	// leaderless is closed once a required leader has been missing for too long. Only the sender uses it.
 	leaderless <-chan struct{}
 	// authorized is set once any watch was. Only the receiver uses it.
@@ -244,7 +246,9 @@ func (ws *watchStream) send(received <-chan error) error {
 			}
 			ws.s.metrics.watchSends.progress.Observe(time.Since(began).Seconds())
 		case <-ws.revoker.outdated():
-			err := ws.revoker.refresh(ctx, ws.s.cfg.Auth.Latest())
+			ws.revoker.refresh(ctx, ws.s.cfg.Auth.Latest())
+		case <-ws.revoker.graceOver:
+			err := ws.revoker.expire(ctx)
 			if err != nil {
 				return err
 			}
@@ -302,7 +306,7 @@ func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 	case errors.Is(err, errWatcherDropped):
 		return true, nil
 	case err == nil && r.Created && !r.Canceled:
-		err = ws.revoker.created(ctx, &r, tag.watched)
+		ws.revoker.created(ctx, &r, tag.watched)
 	}
 	return true, err
 }
@@ -321,7 +325,7 @@ func (ws *watchStream) sendAny(ctx context.Context, r watchsvc.Response, tag wat
 	return ws.sendOrPostpone(ctx, r, tag)
 }
 
-var errWatcherDropped = errors.New("the watcher was canceled")
+var errWatcherDropped = errors.New("the watcher was canceled or paused")
 
 // sendOrPostpone sends a response, unless waiting for its previous values would hold up other watchers.
 func (ws *watchStream) sendOrPostpone(ctx context.Context, r watchsvc.Response, tag watchTag) error {
@@ -345,7 +349,7 @@ func (ws *watchStream) sendParts(ctx context.Context, r watchsvc.Response, tag w
 		if err := ws.access.admit(ctx, r.Events[n-1].Kv.ModRevision, ws.leaderless); err != nil {
 			return err
 		}
-		err := ws.revoker.admit(ctx, tag.watched, mvcc.Revision(r.Events[n-1].Kv.ModRevision))
+		err := ws.revoker.admit(ctx, tag.watched, r.Events)
 		if err != nil {
 			return err
 		}
@@ -356,7 +360,7 @@ func (ws *watchStream) sendParts(ctx context.Context, r watchsvc.Response, tag w
 	}
 	switch {
 	case err == nil && tag.fragment:
-		wr.Fragment = !last
+		wr.Fragment, ws.fragmented = !last, !last
 		return sendFragments(wr, ws.s.cfg.MaxRequestBytes+grpcOverheadBytes, ws.sendResponse)
 	case err == nil:
 		return ws.sendResponse(wr)

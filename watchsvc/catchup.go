@@ -205,7 +205,7 @@ func (s *Stream) readWindow(c *catchup, g *group) bool {
 
 var (
 	errEnough = errors.New("enough")
-	// errNoneBehind says that no watcher is behind, except those that are parked or gathering.
+	// errNoneBehind says that no watcher is behind, except those that are parked, paused or gathering.
 	errNoneBehind = errors.New("no watcher is behind")
 )
 
@@ -261,6 +261,7 @@ func (s *Stream) endCompacted(g *group) bool {
 func (s *Stream) members(g *group) (from mvcc.Revision, members []*watcher) {
 	for w := range s.lateIn(g) {
 		switch {
+		case w.paused:
 		case w.next > g.frontier:
 			s.goLive(w)
 		case !w.gathering():

@@ -25,13 +25,10 @@ type heldRevision struct {
 }
 
 func (r *Response) heldRevision() heldRevision {
-	switch {
-	case r.held == 0:
+	if r.held == 0 {
 		return heldRevision{}
-	case r.Unread != nil:
-		return heldRevision{r.Unread.rev, r.held}
 	}
-	return heldRevision{mvcc.Revision(r.Events[0].Kv.ModRevision), r.held}
+	return heldRevision{r.firstRevision(), r.held}
 }
 
 // hold is for a current watcher that falls behind. Called with Hub.mu held.

@@ -431,13 +431,12 @@ func TestProgressNeverFalls(t *testing.T) {
 		told = l.take(s).Revision
 	}
 	s.RequestProgress()
-	l.answered()
+	l.hub.resolve(time.Now().Add(time.Hour))
 	if r, ok, err := s.Next(t.Context()); ok || err != nil {
 		t.Fatalf("%+v, %v after progress at %d", r, err, rev)
 	}
 	l.regions[1].complete(rev)
 	l.hub.Poke()
-	s.RequestProgress()
 	if r := l.take(s); r.ID != AllWatchers || r.Revision != rev {
 		t.Fatalf("%+v, want progress at %d", r, rev)
 	}

@@ -107,15 +107,18 @@ func (s *Stream) Drop(r *Response) {
 	h := s.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if canceled := s.unqueue(r.ID); !canceled {
+	_, canceled := s.unqueue(r.ID)
+	if !canceled {
 		s.cancelTooLargeLocked(s.watchers[r.ID], mvcc.Revision(r.Events[len(r.Events)-1].Kv.ModRevision))
 	}
 }
 
-// unqueue removes a watcher's responses and the progress responses that speak for it. It stops at the watcher's
-// cancellation, after which the id may be another's, and reports whether there is one. Called with Hub.mu held.
-func (s *Stream) unqueue(id int64) (canceled bool) {
+// unqueue removes a watcher's responses, and turns the progress responses that speak for it into requests again. It
+// stops at the watcher's cancellation, after which the id may be another's, and reports whether there is one. first is
+// the lowest revision of the removed events, or mvcc.Latest. Called with Hub.mu held.
+func (s *Stream) unqueue(id int64) (first mvcc.Revision, canceled bool) {
 	h := s.hub
+	first = mvcc.Latest
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	kept := slices.DeleteFunc(s.queue[s.head:], func(q Response) bool {
@@ -123,6 +126,10 @@ func (s *Stream) unqueue(id int64) (canceled bool) {
 		if canceled || q.ID != id && (q.ID != AllWatchers || q.Created) {
 			return false
 		}
+		if q.ID == AllWatchers {
+			s.ask(progress{target: q.Revision, at: h.o.Now()})
+		}
+		first = min(first, q.firstRevision())
 		s.batching.removed(&q)
 		s.bytes -= q.bytes
 		h.queued.Add(-int64(q.bytes))
@@ -131,5 +138,5 @@ func (s *Stream) unqueue(id int64) (canceled bool) {
 	})
 	s.queue = s.queue[:s.head+len(kept)]
 	signal(s.room)
-	return canceled
+	return first, canceled
 }

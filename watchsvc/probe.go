@@ -47,15 +47,9 @@ func (s *Stream) Postpone(r *Response, cause *UnreachableError) bool {
 	if w != nil && w.group != nil && (w.probed == first || !s.watchesBeyond(w.group)) {
 		return false
 	}
-	if canceled := s.unqueue(r.ID); canceled || w == nil || w.group == nil {
-		return true
+	if s.rewind(r.ID, first) != nil {
+		s.startProbe(w.group, cause)
 	}
-	if w.synced {
-		s.hold(w)
-		w.group.synced.remove(w)
-	}
-	s.hub.fallBehind(w, first)
-	s.startProbe(w.group, cause)
 	return true
 }
 

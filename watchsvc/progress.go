@@ -1,6 +1,8 @@
 package watchsvc
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,10 +14,16 @@ import (
 // Further requests are dropped, as etcd drops those that find its event channel full.
 const progressMax = 128
 
+// commonWait is how long a request waits for a revision that all watchers share. There may never be one if a stream has
+// steady events from a near region and also watches a distant one. Each watcher then gets a response of its own.
+const commonWait = time.Second
+
 // progress is a request that waits.
 type progress struct {
 	target mvcc.Revision
-	until  time.Time
+	// start is the highest start revision of the watchers at the time of the request.
+	start mvcc.Revision
+	at    time.Time
 	// confirmation is the number of the one that will raise target, or 0 once it has.
 	confirmation uint64
 }
@@ -55,7 +63,7 @@ func (s *Stream) Progress(id int64) {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	w := s.watchers[id]
-	if w == nil || !w.synced || !w.started() {
+	if w == nil || !w.synced || !w.resolved() || w.start > w.group.frontier {
 		return
 	}
 	if rev := w.group.frontier; s.push(Response{ID: id, Revision: rev, Tag: w.tag}) {
@@ -63,26 +71,42 @@ func (s *Stream) Progress(id int64) {
 	}
 }
 
-// started reports whether the watcher's group has reached its start, and what it was sent in an earlier group.
-func (w *watcher) started() bool { return w.group.frontier >= max(w.start, w.next-1) }
+// resolved reports whether the watcher's group has reached the revision before the watcher's next one.
+func (w *watcher) resolved() bool { return w.group.frontier >= w.next-1 }
 
-// RequestProgress asks for one progress response that speaks for all watchers. As in etcd there is
-// none while a watcher is behind or begins in the future, and none without watchers. It covers every write that was
-// acknowledged before the request, unless that takes longer than Options.ProgressWait.
+// RequestProgress asks for one progress response that speaks for all watchers. As in etcd there is none if a watcher
+// still reads the history that it asked for or begins in the future, and none without watchers. Any other request waits
+// until the watchers have caught up. The response covers every write that was acknowledged before the request, unless
+// that takes longer than Options.ProgressWait.
 func (s *Stream) RequestProgress() {
 	h := s.hub
 	target := h.Current()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s.awaitSources(target) // even if the request is dropped, since the client will repeat it
-	if len(s.watchers) == 0 || s.behind.Load() > 0 || len(s.asked) >= progressMax || s.waiting()+len(s.asked) >= h.o.QueueMax+progressMax || s.over {
+	if len(s.watchers) == 0 || s.readsOldHistory() || len(s.asked) >= progressMax || s.waiting()+len(s.asked) >= h.o.QueueMax+progressMax || s.over {
 		return
 	}
 	c := &h.confirmations
 	c.wanted = c.begun + 1
-	s.asked = append(s.asked, progress{target: target, until: h.o.Now().Add(h.o.ProgressWait), confirmation: c.wanted})
-	h.asking[s] = struct{}{}
-	signal(h.wake)
+	s.ask(progress{target: target, start: s.lastStart(), at: h.o.Now(), confirmation: c.wanted})
+}
+
+// ask makes a request wait. Called with Hub.mu held.
+func (s *Stream) ask(p progress) {
+	s.asked = append(s.asked, p)
+	s.hub.asking[s] = struct{}{}
+	signal(s.hub.wake)
+}
+
+// readsOldHistory reports whether a watcher from the past has yet to catch up. Called with Hub.mu held.
+func (s *Stream) readsOldHistory() bool {
+	for w := range s.late {
+		if !w.live {
+			return true
+		}
+	}
+	return false
 }
 
 // awaitSources has the stream's remote sources advance for a progress request. Called with Hub.mu held.
@@ -98,23 +122,28 @@ func (s *Stream) awaitSources(target mvcc.Revision) {
 	}
 }
 
-// resolve answers progress requests that can be answered now, forgets those whose time is up, and
-// says whether some still wait.
-func (h *Hub) resolve(now time.Time) bool {
+// resolve responds to the progress requests that are due, and reports whether others need a later turn. A stream with
+// a watcher that is behind needs none, since it wakes the hub when that has caught up.
+func (h *Hub) resolve(now time.Time) (waiting bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for s := range h.asking {
+		if s.behind.Load() > 0 {
+			continue
+		}
 		s.answerProgress(now)
 		if len(s.asked) == 0 {
 			delete(h.asking, s)
+		} else {
+			waiting = true
 		}
 	}
-	return len(h.asking) > 0
+	return waiting
 }
 
-// answerProgress answers what can be answered. Called with Hub.mu held.
+// answerProgress responds to the requests that are due. No watcher may be behind. Called with Hub.mu held.
 func (s *Stream) answerProgress(now time.Time) {
-	if len(s.shares) == 0 || s.behind.Load() > 0 {
+	if len(s.shares) == 0 {
 		s.asked = nil
 		return
 	}
@@ -122,24 +151,27 @@ func (s *Stream) answerProgress(now time.Time) {
 	for g := range s.shares {
 		least = min(least, g.frontier)
 	}
-	started, lastStart := sync.OnceValue(s.started), sync.OnceValue(s.lastStart)
+	// A response below what the stream has sent, or below a watcher's start, would make clientv3 resume too early.
+	common := sync.OnceValue(func() bool { return least >= s.highest && s.resolved() })
 	kept := s.asked[:0]
 	var awaited mvcc.Revision
 	for _, p := range s.asked {
 		if c := &s.hub.confirmations; p.confirmation != 0 && p.confirmation <= c.ended.Load() {
 			p.target, p.confirmation = max(p.target, mvcc.Revision(c.revision.Load())), 0
-			if lastStart() > p.target {
+			if p.start > p.target {
 				continue
 			}
 		}
+		waited := now.Sub(p.at)
 		covered := p.confirmation == 0 && least >= p.target
-		expired := !now.Before(p.until)
+		due := least >= p.start && (covered || waited >= s.hub.o.ProgressWait)
 		switch {
-		// Below what the stream has already sent it would be a step back.
-		case least >= s.highest && (covered || expired) && started():
+		case due && common():
 			s.control(Response{ID: AllWatchers, Revision: least})
 			s.highest = max(s.highest, least)
-		case !expired:
+		case due && waited >= commonWait && least >= p.target && s.waiting() < s.hub.o.QueueMax:
+			s.progressEach()
+		default:
 			kept = append(kept, p)
 			awaited = max(awaited, p.target)
 		}
@@ -148,6 +180,16 @@ func (s *Stream) answerProgress(now time.Time) {
 	if len(kept) > 0 {
 		// The targets may have risen, a new watcher may have been told a higher revision, or the sources may have changed.
 		s.awaitSources(awaited)
+	}
+}
+
+// progressEach gives each watcher that has begun a response with its own revision. Called with Hub.mu held.
+func (s *Stream) progressEach() {
+	for _, id := range slices.Sorted(maps.Keys(s.watchers)) {
+		if w := s.watchers[id]; w.group != nil && w.resolved() {
+			s.control(Response{ID: id, Revision: w.group.frontier, Tag: w.tag})
+			s.highest = max(s.highest, w.group.frontier)
+		}
 	}
 }
 
@@ -161,10 +203,10 @@ func (s *Stream) lastStart() (rev mvcc.Revision) {
 	return rev
 }
 
-// started reports whether all watchers have. Called with Hub.mu held.
-func (s *Stream) started() bool {
+// resolved reports whether all watchers are. Called with Hub.mu held.
+func (s *Stream) resolved() bool {
 	for _, w := range s.watchers {
-		if w.group != nil && !w.started() {
+		if w.group != nil && !w.resolved() {
 			return false
 		}
 	}

@@ -139,3 +139,78 @@ func TestConfirmationDoesNotWaitForTheHub(t *testing.T) {
 		t.Error("the confirmation waits for the hub's lock")
 	}
 }
+
+// The new watcher's region has not reached its start when the request's time is up.
+func TestProgressWaitsForNewWatcher(t *testing.T) {
+	l := newLab(t, Options{ProgressWait: time.Nanosecond})
+	s := l.hub.NewStream()
+	defer s.Close()
+	rev := l.put(0, "a", true)
+	l.watch(s, 0, mvcc.Key([]byte("c")))
+	s.RequestProgress()
+	l.wantNothing(s)
+	l.regions[2].complete(rev)
+	l.hub.Poke()
+	l.wantProgress(s, rev)
+}
+
+// etcd has responded by the time that it creates the next watcher, whatever that is.
+func TestProgressSurvivesLaterWatcher(t *testing.T) {
+	const current = 2
+	for name, start := range map[string]mvcc.Revision{"now": 0, "past": current, "next revision": current + 1, "future": current + 100} {
+		t.Run(name, func(t *testing.T) {
+			l, calls := newConfirmingLab(t, time.Hour)
+			s := l.hub.NewStream()
+			defer s.Close()
+			l.put(0, "a", false)
+			first := l.watch(s, 0, mvcc.Key([]byte("c"))).ID
+			s.RequestProgress()
+			second := l.watch(s, start, mvcc.Key([]byte("a"))).ID
+			confirm(t, calls)(current)
+			switch name {
+			case "future": // a response for all would move it back
+				if r := l.take(s); r.ID != first || r.Revision != current {
+					t.Fatalf("got %+v, want progress of the first watcher", r)
+				}
+				l.wantNothing(s)
+				return
+			case "past":
+				l.wantEvents(s, second, current)
+			}
+			l.wantProgress(s, current)
+		})
+	}
+}
+
+// As in etcd.
+func TestNoProgressWhileReadingOldHistory(t *testing.T) {
+	l := newLab(t, Options{})
+	s := l.hub.NewStream()
+	defer s.Close()
+	rev := l.put(0, "a", false)
+	id := l.watch(s, rev, mvcc.Key([]byte("a"))).ID
+	s.RequestProgress()
+	l.wantEvents(s, id, rev)
+	l.answered()
+	l.wantNothing(s)
+}
+
+// One region always lags the events of the other, so the watchers never share a revision.
+func TestProgressWithLaggingRegion(t *testing.T) {
+	l := newLab(t, Options{ProgressWait: time.Nanosecond, Confirm: func(func(mvcc.Revision)) {}})
+	s := l.hub.NewStream()
+	defer s.Close()
+	near, far := l.watch(s, 0, mvcc.Key([]byte("a"))).ID, l.watch(s, 0, mvcc.Key([]byte("c"))).ID
+	asked := l.put(0, "a", true)
+	l.wantEvents(s, near, asked)
+	s.RequestProgress()
+	later := l.put(0, "a", true)
+	l.wantEvents(s, near, later)
+	l.regions[2].complete(asked)
+	l.hub.Poke()
+	for _, want := range []Response{{ID: near, Revision: later}, {ID: far, Revision: asked}} {
+		if r := l.take(s); r.ID != want.ID || r.Revision != want.Revision || len(r.Events) > 0 {
+			t.Fatalf("got %+v, want %+v", r, want)
+		}
+	}
+}

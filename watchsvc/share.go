@@ -13,13 +13,13 @@ type share struct {
 // byNext orders watchers by how far behind they are. A tie must not depend on chance.
 func byNext(a, b *watcher) int { return cmp.Or(cmp.Compare(a.next, b.next), cmp.Compare(a.id, b.id)) }
 
-// mostBehind returns nil if no watcher is behind, or all that are wait for others to resume.
+// mostBehind returns nil if no watcher is behind, or all that are must wait.
 func (sh *share) mostBehind() *watcher {
 	if sh.first != nil {
 		return sh.first
 	}
 	for w := range sh.late {
-		if !w.gathering() && (sh.first == nil || byNext(w, sh.first) < 0) {
+		if !w.paused && !w.gathering() && (sh.first == nil || byNext(w, sh.first) < 0) {
 			sh.first = w
 		}
 	}

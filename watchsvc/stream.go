@@ -64,6 +64,17 @@ type Response struct {
 	prefetched  []Lookup // of the first Events
 }
 
+// firstRevision returns the revision of the first event, or mvcc.Latest if there is none.
+func (r *Response) firstRevision() mvcc.Revision {
+	switch {
+	case r.Unread != nil:
+		return r.Unread.rev
+	case len(r.Events) > 0:
+		return mvcc.Revision(r.Events[0].Kv.ModRevision)
+	}
+	return mvcc.Latest
+}
+
 // watcher is one watch. Guarded by Hub.mu.
 type watcher struct {
 	id       int64
@@ -81,6 +92,7 @@ type watcher struct {
 	probed   mvcc.Revision // next, when a probe last succeeded
 	synced   bool          // in group.synced: has everything in [next, frontier]
 	waiting  bool          // behind
+	paused   bool          // behind, and reads nothing until Resume
 	live     bool          // it has been synced, or asked for no history
 	held     instant       // when it fell behind, if it was current before (W5)
 	at       int           // in the set of its span that holds it
@@ -453,6 +465,9 @@ func (s *Stream) dropBehind(w *watcher) {
 		}
 		if s.behind.Add(-1) == 0 {
 			delete(s.hub.lateSince, s)
+			if len(s.asked) > 0 {
+				signal(s.hub.wake)
+			}
 		}
 		s.hub.behind.Add(-1)
 	}

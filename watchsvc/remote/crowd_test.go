@@ -221,6 +221,7 @@ func (c *crowd) check(r *watchsvc.Response) {
 			c.t.Fatalf("watcher %d at revision %d was compacted at %d, and the cluster at %d", r.ID, w.next, r.Compacted, c.floor)
 		}
 		w.ended = true
+	case w.created && !w.ended && len(r.Events) == 0 && r.Revision == w.next-1: // progress without a new revision
 	case !w.created || w.ended || r.Revision < w.next:
 		c.t.Fatalf("watcher %d (%+v) got %v", r.ID, w, r.Events)
 	default:

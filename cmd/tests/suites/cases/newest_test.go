@@ -107,10 +107,6 @@ func quietClusterIsCurrent(s *store) {
 // progressWait is how long a progress request waits before it settles for a lower revision.
 const progressWait = 80 * time.Millisecond
 
-// eagerAfterEvent is how long an event can keep the polls of remote regions eager. After that, a progress request must
-// make them eager itself.
-const eagerAfterEvent = 4 * time.Second
-
 // progressCoversWrites requests progress right after a put to other keys has been acknowledged.
 func progressCoversWrites(s *store) {
 	ctx := tc.Within(s.t, time.Duration(len(s.Nodes))*bounds.Timeout)
@@ -120,8 +116,6 @@ func progressCoversWrites(s *store) {
 		watches[node].create(&pb.WatchCreateRequest{Key: []byte("c"), RangeEnd: []byte("j")})
 		watches[node].created()
 	}
-	s.awaitStart("c", watches...)
-	time.Sleep(eagerAfterEvent)
 	for node, w := range watches {
 		inTime := 0
 		for round := 0; inTime < 10; round++ {

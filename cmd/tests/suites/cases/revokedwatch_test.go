@@ -1,11 +1,8 @@
 package cases
 
 import (
-	"bufio"
 	"errors"
-	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -14,7 +11,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	tc "braid/cmd/tests/testcluster"
 )
@@ -70,21 +69,9 @@ func TestRevokedWatchEnds(t *testing.T) {
 	parallel(t)
 	r := enableReaders(t, startSplit(t, 3))
 	endpoint := tc.URLs(r.Nodes[2])[0]
-	for name, revoke := range map[string]func(user string) error{
-		"deleted": func(user string) error { return tc.ErrOf(r.root.UserDelete(bounds.Context(t), user)) },
-		"revoked": func(user string) error { return tc.ErrOf(r.root.UserRevokeRole(bounds.Context(t), user, "a")) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			watch := r.watch(t, r.add(t, name, endpoint), "a")
-			tc.Must(t, revoke(name))
-			r.put(t, "a")
-			if resp := await(t, "the denial", watch); !strings.Contains(fmt.Sprint(resp.Err()), "permission denied") {
-				t.Errorf("got %v, %v", resp.Events, resp.Err())
-			}
-		})
-	}
 
-	t.Run("one of two", func(t *testing.T) {
+	// The clients suite has real clients. This test shows what they get, on a stream with two watches.
+	t.Run("stream", func(t *testing.T) {
 		login := tc.Value(r.add(t, "two", endpoint).Authenticate(bounds.Context(t), "two", "pw"))(t)
 		ctx := metadata.AppendToOutgoingContext(bounds.Context(t), rpctypes.TokenFieldNameGRPC, login.Token)
 		stream := tc.Value(pb.NewWatchClient(tc.Conn(t, r.Nodes[2].Endpoint())).Watch(ctx))(t)
@@ -92,16 +79,29 @@ func TestRevokedWatchEnds(t *testing.T) {
 			tc.Must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key)}}}))
 			tc.Value(stream.Recv())(t)
 		}
-		r.put(t, "z") // its event shows that both watches are confirmed
-		tc.Value(stream.Recv())(t)
+		wantEvent := func(id, rev int64) {
+			t.Helper()
+			if resp := tc.Value(stream.Recv())(t); resp.WatchId != id || len(resp.Events) != 1 || resp.Events[0].Kv.ModRevision != rev {
+				t.Fatalf("got %v, want revision %d for watch %d", resp, rev, id)
+			}
+		}
+		wantEvent(1, r.put(t, "z")) // which shows that both watches are confirmed
+
+		tc.Value(r.root.UserRevokeRole(bounds.Context(t), "two", "a"))(t)
+		held := r.put(t, "a")
+		tc.Must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
+		last := r.put(t, "z")
+		wantEvent(1, last)
+		tc.Value(r.root.UserGrantRole(bounds.Context(t), "two", "a"))(t)
+		wantEvent(0, held)
+		if resp := tc.Value(stream.Recv())(t); len(resp.Events) > 0 || resp.Canceled || resp.Header.Revision < held {
+			t.Fatalf("got %v, want progress", resp)
+		}
+
 		tc.Value(r.root.UserRevokeRole(bounds.Context(t), "two", "a"))(t)
 		r.put(t, "a")
-		if resp := tc.Value(stream.Recv())(t); resp.WatchId != 0 || resp.CompactRevision != 0 || !strings.Contains(resp.CancelReason, "permission denied") {
-			t.Fatalf("got %v", resp)
-		}
-		r.put(t, "z")
-		if resp := tc.Value(stream.Recv())(t); resp.WatchId != 1 || len(resp.Events) != 1 {
-			t.Errorf("the permitted watch got %v", resp)
+		if resp, err := stream.Recv(); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "permission denied") {
+			t.Errorf("got %v, %v; want the end of the stream", resp, err)
 		}
 	})
 
@@ -116,23 +116,6 @@ func TestRevokedWatchEnds(t *testing.T) {
 		r.put(t, string(leader.Key))
 		if resp, err := stream.Recv(); !errors.Is(err, io.EOF) { // as etcd ends a refused observation
 			t.Errorf("got %v, %v", resp, err)
-		}
-	})
-
-	// Patroni before 4.1 ignores a cancellation, and reads its keys again only if the response ends.
-	t.Run("JSON", func(t *testing.T) {
-		login := tc.Value(r.add(t, "json", endpoint).Authenticate(bounds.Context(t), "json", "pw"))(t)
-		req := tc.Value(http.NewRequestWithContext(bounds.Context(t), http.MethodPost, endpoint+"/v3/watch", strings.NewReader(`{"create_request":{"key":"YQ=="}}`)))(t)
-		req.Header.Set("Authorization", login.Token)
-		resp := tc.Value(http.DefaultClient.Do(req))(t)
-		defer resp.Body.Close()
-		body := bufio.NewReader(resp.Body)
-		tc.Value(body.ReadString('\n'))(t)
-		r.put(t, "a")
-		tc.Value(body.ReadString('\n'))(t)
-		tc.Value(r.root.UserDelete(bounds.Context(t), "json"))(t)
-		if rest, err := io.ReadAll(body); err != nil || !strings.Contains(string(rest), "permission denied") {
-			t.Errorf("got %q, %v", rest, err)
 		}
 	})
 }

@@ -300,8 +300,8 @@ func (w *watching) created() *pb.WatchResponse {
 	return r
 }
 
-// awaitStart puts a watched key, takes its event from each watch and returns its revision. A watch that has not reached
-// its start may ignore progress requests, and an event shows that it has.
+// awaitStart puts a watched key, takes its event from each watch and returns its revision. That shows that the
+// watches have reached their start, which they need a quorum for.
 func (s *store) awaitStart(key string, watches ...*watching) int64 {
 	s.t.Helper()
 	rev := s.put(key, "")
