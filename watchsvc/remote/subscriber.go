@@ -24,6 +24,8 @@ const (
 	// unreachableAfter is for how long all polls for a region may fail, although its stores respond to probes. The
 	// transport has as much patience with a connection for entries.
 	unreachableAfter = time.Minute
+	// reportLife is for how long a source's report of no leader holds while its next response is still arriving.
+	reportLife = time.Second
 	// segmentsPerMillisecond sets the pause between changes of the watched segments. Each change replaces a poll that
 	// names all of its store's, so one for each arriving watcher would cost the square of their number.
 	segmentsPerMillisecond = 50
@@ -38,6 +40,8 @@ type upstream struct {
 	failedAt time.Duration
 	// votersDown is set while the region counts as leaderless only because too few of its voters were up.
 	votersDown bool
+	// reportUntil is set while it counts so because its source said so, and is when that report becomes stale.
+	reportUntil time.Duration
 	// The order had reached goal at goalAt.
 	goal   mvcc.Revision
 	goalAt time.Duration
@@ -139,7 +143,8 @@ func (s *Service) findWanted() {
 		case g.holder != nil:
 			g.setSource(g.holder)
 		default:
-			g.upstream.goal, g.upstream.failed = 0, false
+			g.upstream.goal, g.upstream.failed, g.upstream.votersDown, g.upstream.reportUntil = 0, false, false, 0
+			g.leaderless.Store(false) // nothing would keep it up to date
 		}
 	}
 	s.subscribed.Store(len(s.wanted) > 0)
@@ -164,7 +169,8 @@ func (s *Service) assign(now time.Duration) (next time.Duration) {
 				sub := s.subscriptionOf(up.store)
 				sub.segments = append(sub.segments, g)
 				s.noticeVoters(g, now)
-				if up.votersDown {
+				s.expireReport(g, now)
+				if up.votersDown || up.reportUntil != 0 {
 					next = min(next, now+pollRetry)
 				}
 				continue
@@ -225,7 +231,10 @@ func (s *Service) finish(sub *subscription, p *poll, now time.Duration) {
 
 func (s *Service) apply(g *segment, u *update, filter *watchsvc.Filter, now time.Duration) {
 	g.leaderless.Store(!u.hasLeader)
-	g.upstream.failed, g.upstream.votersDown = false, false
+	g.upstream.failed, g.upstream.votersDown, g.upstream.reportUntil = false, false, 0
+	if !u.hasLeader {
+		g.upstream.reportUntil = now + s.timeouts.scaled(reportLife)
+	}
 	g.floor.raise(u.floor)
 	cursor := g.feed.Through()
 	// The sender's replica may not have applied a split that divided this segment.
@@ -257,7 +266,7 @@ func (s *Service) replaceFailed(g *segment, now time.Duration) {
 	up.retryAt = now + pollRetry
 	switch {
 	case now-up.failedAt >= unreachableAfter || s.cfg.Mutants.FailedPollIsLeaderless:
-		up.votersDown = false
+		up.votersDown, up.reportUntil = false, 0
 		g.leaderless.Store(true)
 	case !s.quorumIsUp(g):
 		g.loseVoters()
@@ -284,6 +293,17 @@ func (s *Service) noticeVoters(g *segment, now time.Duration) {
 	if g.upstream.votersDown && s.quorumIsUp(g) {
 		g.upstream.votersDown = false
 		g.upstream.fail(now) // so that the next poll does not wait for an event
+		g.leaderless.Store(false)
+	}
+}
+
+// expireReport forgets a source's report of no leader if the next response is slow to arrive. On a narrow link, a short
+// election would otherwise seem to last as long as the events that follow it.
+func (s *Service) expireReport(g *segment, now time.Duration) {
+	up := &g.upstream
+	if up.reportUntil != 0 && now >= up.reportUntil && s.cfg.Network.Receiving(up.store) {
+		up.reportUntil = 0
+		up.fail(now) // so that the next poll does not wait for an event
 		g.leaderless.Store(false)
 	}
 }

@@ -63,6 +63,29 @@ func TestEventsArriveOverNarrowLinks(t *testing.T) {
 	w.expect(t, pollUrgent+pollSlack<<stretchMax+3*pollRetry, spare)
 }
 
+// A stream ends once its region has counted as leaderless for two seconds or more.
+func TestShortElectionOnNarrowLinks(t *testing.T) {
+	w, source, spare := watchRemotely()
+	source.eventTime, spare.eventTime = pageTime, pageTime
+	led := w.service.segments[0].Led
+	source.replicas[0].leaderless, spare.replicas[0].leaderless = true, true
+	w.run(2 * pollIdle)
+	for end := w.now + pageTime; w.now < end; w.run(pollRetry) {
+		if led() {
+			t.Fatalf("at %v, a lasting outage is hidden", w.now)
+		}
+	}
+
+	source.replicas[0].leaderless, spare.replicas[0].leaderless = false, false
+	w.putEverywhere()
+	w.run(reportLife + 3*pollRetry)
+	for end := w.now + 2*pageTime; w.now < end; w.run(pollRetry) {
+		if !led() {
+			t.Fatalf("at %v, the region still counts as having no leader", w.now)
+		}
+	}
+}
+
 func TestOneNarrowSourceIsReplaced(t *testing.T) {
 	w, source, spare := watchRemotely()
 	source.eventTime = pageTime
