@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -41,12 +43,26 @@ func (s *Server) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 		c.ctx = s.loss.bound(c.ctx, name)
 		err = handler(srv, c)
 		err = cmp.Or(c.ended(), s.loss.explain(ctx, name, err))
+	} else if name == pb.Watch_Watch_FullMethodName && !requiresLeader(ctx) {
+		s.delayRefusal(ctx)
 	}
 	if s.streams[name] != nil {
 		s.audit(ctx, user, name, c.req, nil, err)
 	}
 	c.counters.end(began, err)
 	return err
+}
+
+// refusalDelay is as long as clientv3's longest pause between two watch streams.
+const refusalDelay = 100 * time.Millisecond
+
+// delayRefusal paces python-etcd3, which opens its next watch stream at once, even if it has no watch.
+func (s *Server) delayRefusal(ctx context.Context) {
+	select {
+	case <-time.After(refusalDelay):
+	case <-ctx.Done():
+	case <-s.stopping:
+	}
 }
 
 func (c *streamCall) Context() context.Context { return c.ctx }
