@@ -72,6 +72,8 @@ need_kubernetes() {
   export KUBERNETES_PROGRAMS=${PATH##*:}
 }
 
+need_old_clients() { debian python3-etcd3 etcd-client nginx-light; }
+
 need_patroni() {
   need_program patroni patroni python3-etcd python3-dnspython python3-psycopg2
   has postgres && return
