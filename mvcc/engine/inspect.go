@@ -3,6 +3,7 @@ package engine
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -151,8 +152,8 @@ func (in *Inspector) VerifyFile(ctx context.Context, f File) error {
 	return errors.Join(markCorrupt(table.ValidateBlockChecksums()), table.Close())
 }
 
-// VerifySpan decodes the records and versions of span, and checks that the revision index has each version (R3).
-// visit is called for every version, and its error ends the walk.
+// VerifySpan decodes the records and versions of span, and checks that the revision index has each version (R3),
+// and the lease index each attached key. visit is called for every version, and its error ends the walk.
 func (in *Inspector) VerifySpan(span mvcc.Span, visit func(*mvcc.Version) error) error {
 	for _, kind := range mvcc.RecordKinds {
 		if err := in.Records(kind, span, func(mvcc.RecordKey, []byte) bool { return true }); err != nil {
@@ -164,7 +165,7 @@ func (in *Inspector) VerifySpan(span mvcc.Span, visit func(*mvcc.Version) error)
 		return err
 	}
 	var v mvcc.Version
-	var scratch, slot []byte
+	var scratch, slot, previous []byte
 	err = in.eachVersion(span, func(key, value []byte) (err error) {
 		if v.Key, v.Mod, scratch, err = decodeVersionKey(key, scratch); err != nil {
 			return err
@@ -184,9 +185,48 @@ func (in *Inspector) VerifySpan(span mvcc.Span, visit func(*mvcc.Version) error)
 		if len(record) == 0 || !bytes.Equal(record[1:], v.Key) {
 			return fmt.Errorf("%w: the revision index lacks %q at revision %d", mvcc.ErrCorrupt, v.Key, v.Mod)
 		}
+		newest := !bytes.Equal(v.Key, previous)
+		previous = append(previous[:0], v.Key...)
+		if newest && v.Lease != 0 {
+			if err := in.verifyAttached(&v); err != nil {
+				return err
+			}
+		}
 		return visit(&v)
 	})
 	return in.finish(index, err)
+}
+
+func (in *Inspector) verifyAttached(v *mvcc.Version) error {
+	found := false
+	err := in.Attaching([]int64{v.Lease}, mvcc.Key(v.Key), func(int64) { found = true })
+	if err == nil && !found {
+		err = fmt.Errorf("%w: the lease index lacks %q, which has the lease %x", mvcc.ErrCorrupt, v.Key, v.Lease)
+	}
+	return err
+}
+
+// VerifyLeaseIndex checks that each key in the lease index has that lease. The lease's end would delete it otherwise.
+func (in *Inspector) VerifyLeaseIndex(ctx context.Context) (err error) {
+	index, err := in.src.newIter(&leaseOptions)
+	if err != nil {
+		return err
+	}
+	defer func() { err = in.finish(index, err) }()
+	for ok := index.First(); ok; ok = index.Next() {
+		if len(index.Key()) < leaseKeyLen {
+			return fmt.Errorf("%w: malformed key % x in the lease index", mvcc.ErrCorrupt, index.Key())
+		}
+		lease, key := int64(binary.BigEndian.Uint64(index.Key()[1:])), index.Key()[leaseKeyLen:]
+		v, found, err := in.Head(key, mvcc.Latest)
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return err
+		}
+		if !found || v.Lease != lease {
+			return fmt.Errorf("%w: the lease index lists %q under %x, which is not its lease", mvcc.ErrCorrupt, key, lease)
+		}
+	}
+	return index.Error()
 }
 
 // inspectedFS does not create the lock file. It lists missing files, so that reading them reaches the blobGuard.

@@ -158,6 +158,10 @@ func (c *checker) checkState(ctx context.Context) (err error) {
 	if len(c.Problems) > 0 { // the repair of those also replaces the counts
 		return ctx.Err()
 	}
+	c.progress("checking the lease index", 0, 0)
+	if err := c.fileProblem(datadir.StateDir, state.VerifyLeaseIndex(ctx)); err != nil {
+		return err
+	}
 	c.progress("checking key counts", 0, 0)
 	return c.fileProblem(datadir.StateDir, state.VerifyCounts(ctx))
 }
