@@ -43,7 +43,7 @@ func storeCommand() *cobra.Command {
 		}}
 	drain.Flags().BoolVar(&undo, "undo", false, "stop draining and let the store take replicas again; none move back")
 	drain.Flags().BoolVar(&noWait, "no-wait", false, "return once the drain has started")
-	cmd := group("store", "list, check, drain, replace and remove stores", list, okToStopCommand(&f), drain, replaceStoreCommand(&f), removeStoresCommand(&f))
+	cmd := group("store", "list, check, drain, replace and remove stores", list, okToStopCommand(&f), waitReadyCommand(&f), drain, replaceStoreCommand(&f), removeStoresCommand(&f))
 	f.register(cmd)
 	return cmd
 }
