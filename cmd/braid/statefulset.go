@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
@@ -25,7 +24,7 @@ import (
 )
 
 func statefulSetCommand() *cobra.Command {
-	return group("statefulset", "keep members in step with the pods of a StatefulSet; run by the Helm chart", podStartCommand(), shrinkCommand(), zoneCommand())
+	return group("statefulset", "keep members in step with the pods of a StatefulSet; run by the Helm chart", podStartCommand(), shrinkCommand(), rolloutCommand(), zoneCommand())
 }
 
 func podStartCommand() *cobra.Command {
@@ -160,21 +159,52 @@ func shrinkCommand() *cobra.Command {
 	return cmd
 }
 
+func rolloutCommand() *cobra.Command {
+	var r statefulset.Rollout
+	var accountDir string
+	cmd := &cobra.Command{Use: "rollout NAMESPACE NAME", Short: "give the new revision of a StatefulSet to one pod after the other", Args: exactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			r.Namespace, r.Name = args[0], args[1]
+			r.API, err = kubernetesAPI(accountDir)
+			if err != nil {
+				return err
+			}
+			r.Log, err = logutil.CreateDefaultZapLogger(zap.InfoLevel)
+			if err != nil {
+				return err
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+			defer stop()
+			return r.Run(ctx)
+		}}
+	cmd.Flags().BoolVar(&r.AllowUnready, "allow-unready", false, "restart a pod although one with the old revision is not ready")
+	cmd.Flags().StringVar(&accountDir, "account-dir", podAccountDir, "directory with the service account's token and ca.crt")
+	return cmd
+}
+
 func zoneCommand() *cobra.Command {
 	return &cobra.Command{Use: "zone NODE LABEL FILE", Short: "write a label of a Kubernetes node to a file, using the pod's service account", Args: exactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
-			if host == "" || port == "" {
-				return errors.New("not in a pod: KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set")
+			api, err := kubernetesAPI(podAccountDir)
+			if err != nil {
+				return err
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), 30*time.Second)
-			defer cancel()
-			zone, err := statefulset.NodeLabel(ctx, net.JoinHostPort(host, port), "/var/run/secrets/kubernetes.io/serviceaccount", args[0], args[1])
+			zone, err := api.NodeLabel(cmd.Context(), args[0], args[1])
 			if err != nil {
 				return err
 			}
 			return os.WriteFile(args[2], []byte(zone), 0o600)
 		}}
+}
+
+const podAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
+
+func kubernetesAPI(accountDir string) (*statefulset.API, error) {
+	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
+	if host == "" || port == "" {
+		return nil, errors.New("not in a pod: KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set")
+	}
+	return statefulset.NewAPI(net.JoinHostPort(host, port), accountDir)
 }
 
 // connector returns a way to reach any pod with the flags' certificates and user. Like all traffic between members,

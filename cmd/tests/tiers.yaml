@@ -48,6 +48,9 @@ ci:
     run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPartition$|TestRestartKeepsClients$|TestTxnAllOrNothing$|TestRevokedWatchEnds$|TestKeysOnlyNamesTheLease$|TestNewestRevision$' ./suites/cases
     skips: network namespaces cannot be made
     limit: 15m
+  - name: clients
+    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -parallel 7 ./suites/clients
+    limit: 15m
   # With empty caches, most of this step's time goes into building releases.
   - name: membership
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeers$' ./suites/membership
@@ -212,6 +215,11 @@ release:
     run: make helm
     limit: 3h
     lane: programs
+  - name: rollout
+    needs: [helm, kubernetes]
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./suites/helm/rollout -enable
+    limit: 70m
+    lane: programs
   - name: kubeadm
     needs: [debootstrap, micromamba Kubernetes]
     run: make kubeadm
@@ -289,6 +297,10 @@ release:
     needs: [namespaces]
     run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases
     skips: needs -full
+    limit: 30m
+  - name: clients
+    needs: [program npm, old_clients]
+    run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/clients
     limit: 30m
   # With TLS and a password, as a user without the root role
   - name: production

@@ -131,6 +131,9 @@ standby:
 upgrade:
   # Upgrade although pods are not ready, which can lose the quorum. For repairs only.
   allowUnready: false
+  # A Job restarts each pod once the one before is ready. Unset this only for tools that skip Helm's hooks: from
+  # Kubernetes 1.37 on, a revision that cannot start then replaces every pod that is unready for a moment.
+  staged: true
 
 podDisruptionBudget:
   enabled: true

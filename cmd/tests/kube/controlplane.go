@@ -26,6 +26,7 @@ type Config struct {
 	Dir       string   // for keys, and a log NAME.log of each program
 	Servers   string   // the value of --etcd-servers
 	Args, Env []string // added to kube-apiserver's
+	RBAC      bool     // otherwise every user may do everything
 }
 
 // ControlPlane is a kube-apiserver and whatever runs on it. The goroutine that started it owns it.
@@ -53,12 +54,16 @@ func Start(ctx context.Context, cfg Config) (*ControlPlane, error) {
 		return nil, err
 	}
 	c.API = NewAPI(addrs[0])
+	authorization := "AlwaysAllow"
+	if cfg.RBAC {
+		authorization = "RBAC"
+	}
 	err = c.launch("kube-apiserver", cfg.Env, append([]string{
 		"--etcd-servers=" + cfg.Servers, "--bind-address=" + host, "--secure-port=" + port,
 		"--advertise-address=192.0.2.1", // may not be a loopback; nothing dials it
 		"--cert-dir=" + cfg.Dir, "--service-account-issuer=https://kubernetes.default.svc",
 		"--service-account-key-file=" + c.path("sa.pub"), "--service-account-signing-key-file=" + c.path("sa.key"),
-		"--service-cluster-ip-range=10.0.0.0/24", "--authorization-mode=AlwaysAllow",
+		"--service-cluster-ip-range=10.0.0.0/24", "--authorization-mode=" + authorization,
 		"--token-auth-file=" + c.path("tokens.csv"), "--disable-admission-plugins=ServiceAccount",
 	}, cfg.Args...))
 	if err != nil {
@@ -104,17 +109,25 @@ func (c *ControlPlane) StartControllerManager(args ...string) error {
 func (c *ControlPlane) StartScheduler() error { return c.startClient("kube-scheduler", nil) }
 
 func (c *ControlPlane) startClient(name string, args []string) error {
-	config := c.path(name + ".kubeconfig")
-	err := writeJSON(config, Object{
+	config, err := c.Kubeconfig()
+	if err != nil {
+		return err
+	}
+	return c.launch(name, nil, append(args, "--kubeconfig="+config, "--secure-port=0"))
+}
+
+// Kubeconfig returns the path of a file with which clients connect as the administrator.
+func (c *ControlPlane) Kubeconfig() (string, error) {
+	config := c.path("kubeconfig")
+	if _, err := os.Stat(config); err == nil {
+		return config, nil // a program may be reading it
+	}
+	return config, writeJSON(config, Object{
 		"apiVersion": "v1", "kind": "Config", "current-context": "c",
 		"clusters": []Object{{"name": "c", "cluster": Object{"server": c.API.URL, "insecure-skip-tls-verify": true}}},
 		"users":    []Object{{"name": "u", "user": Object{"token": Token}}},
 		"contexts": []Object{{"name": "c", "context": Object{"cluster": "c", "user": "u"}}},
 	})
-	if err != nil {
-		return err
-	}
-	return c.launch(name, nil, append(args, "--kubeconfig="+config, "--secure-port=0"))
 }
 
 // Alive is nil while all programs run.

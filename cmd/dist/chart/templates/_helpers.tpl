@@ -40,6 +40,20 @@ app.kubernetes.io/component: member
 {{- $account.name | default (dig "create" true $account | ternary (include "braid.name" .) "default") | quote -}}
 {{- end -}}
 
+{{/* The token of a pod's service account, for the one container that needs it. */}}
+{{- define "braid.accountVolume" -}}
+- name: account
+  projected:
+    sources:
+      - serviceAccountToken: {path: token, expirationSeconds: 600}
+      - configMap: {name: kube-root-ca.crt}
+{{- end -}}
+
+{{/* Not empty if a Job restarts the pods of an upgrade. */}}
+{{- define "braid.staged" -}}
+{{- if and (dig "staged" true (.Values.upgrade | default dict)) (gt (int .Values.replicas) 1) }}true{{ end -}}
+{{- end -}}
+
 {{- define "braid.image" -}}
 {{- $image := .Values.image -}}
 {{- $name := printf "%s:%s" (required "set image.repository to where you pushed Braid's image" $image.repository) ($image.tag | default .Chart.AppVersion) -}}

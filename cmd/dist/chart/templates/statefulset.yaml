@@ -28,8 +28,14 @@ metadata:
 spec:
   serviceName: {{ $name }}-peers
   replicas: {{ .Values.replicas }}
-  # No member is ready without a quorum, so they cannot start one after another. Updates still go one at a time.
+  # No member is ready without a quorum, so they cannot start one after another.
   podManagementPolicy: Parallel
+  {{- if include "braid.staged" . }}
+  # Only the highest pod gets a new revision, until the rollout Job lowers the partition.
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {partition: {{ sub .Values.replicas 1 }}}
+  {{- end }}
   minReadySeconds: 5
   selector:
     matchLabels: {{- include "braid.selector" . | nindent 6 }}
@@ -146,11 +152,7 @@ spec:
         {{- end }}
         {{- end }}
         {{- if eq $zones.source "node" }}
-        - name: account
-          projected:
-            sources:
-              - serviceAccountToken: {path: token, expirationSeconds: 600}
-              - configMap: {name: kube-root-ca.crt}
+        {{- include "braid.accountVolume" . | nindent 8 }}
         {{- end }}
         {{- range $use, $secret := $standbySecrets }}
         {{- if $secret }}

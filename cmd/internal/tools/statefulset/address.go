@@ -3,7 +3,7 @@
 //
 // Pod 0 founds the cluster, and the others start with --join (Starter). Members are removed before their pods
 // are deleted (Shrink). A pod decides from its volume and the member list alone (plan.go), so any step can be
-// interrupted and repeated. Only NodeLabel uses the Kubernetes API.
+// interrupted and repeated. Only NodeLabel and Rollout use the Kubernetes API.
 package statefulset
 
 import (

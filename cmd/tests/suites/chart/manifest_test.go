@@ -76,12 +76,13 @@ func render(t *testing.T, values string, replicas int) (all manifests) {
 	return all
 }
 
-// only returns the one object of a kind that is a certain hook of Helm, or none if hook is empty.
+// only returns the one object of a kind that is a certain hook of Helm, or none if hook is empty. It leaves out the
+// rollout, which needs an API server.
 func (all manifests) only(t *testing.T, kind, hook string) object {
 	t.Helper()
 	var found []object
 	for _, o := range all {
-		if o.Kind == kind && strings.Contains(o.Metadata.Annotations["helm.sh/hook"], hook) {
+		if o.Kind == kind && !strings.HasSuffix(o.Metadata.Name, "-rollout") && strings.Contains(o.Metadata.Annotations["helm.sh/hook"], hook) {
 			found = append(found, o)
 		}
 	}

@@ -3,6 +3,7 @@ package helm
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -33,10 +34,16 @@ func releasedCharts(t *testing.T) (charts []releasedChart) {
 	return charts
 }
 
+// updateStrategy is the one part of a StatefulSet's spec that has changed. It restarts nothing.
+var updateStrategy = regexp.MustCompile(`"updateStrategy":\{"rollingUpdate":\{"partition":\d+\},"type":"RollingUpdate"\},`)
+
 // With the same image, an upgrade of the chart keeps every object, and restarts no member.
 func TestReleasedValuesKeepWorking(t *testing.T) {
 	need(t, "helm", "git")
-	spec := func(object string) string { _, s, _ := strings.Cut(object, `},"spec":`); return s }
+	spec := func(object string) string {
+		_, s, _ := strings.Cut(object, `},"spec":`)
+		return updateStrategy.ReplaceAllString(s, "")
+	}
 	for _, old := range releasedCharts(t) {
 		// With --reuse-values, the installed chart's defaults replace this one's.
 		reused := filepath.Join(t.TempDir(), "braid")

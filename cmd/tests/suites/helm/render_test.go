@@ -91,9 +91,10 @@ func TestRenderedValues(t *testing.T) {
 		"replicas=9,regionReplicas=3": "maxUnavailable: 1",
 		"replicas=9,regionReplicas=7": "maxUnavailable: 3",
 		"replicas=5,podDisruptionBudget.maxUnavailable=1": "maxUnavailable: 1",
-		"autoCompactionRetention=0":                       `"--auto-compaction-retention=0"`,
-		"extraArgs={--region-split-keys=a: #b}":           `"--region-split-keys=a: #b"`,
-		everything:                                        `"*.store-braid-peers.default.svc"`,
+		"replicas=7":                            "{partition: 6}",
+		"autoCompactionRetention=0":             `"--auto-compaction-retention=0"`,
+		"extraArgs={--region-split-keys=a: #b}": `"--region-split-keys=a: #b"`,
+		everything:                              `"*.store-braid-peers.default.svc"`,
 	} {
 		if got, err := render(t, values); err != nil || !strings.Contains(got, want) {
 			t.Errorf("%s: the manifests lack %s: %v", values, want, err)

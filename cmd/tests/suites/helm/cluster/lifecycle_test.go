@@ -133,9 +133,13 @@ func TestUpgradeIsRefusedWhileAPodIsUnready(t *testing.T) {
 	r.put("k1")
 
 	// With the override, the controller restarts a member although another is down.
-	r.upgrade("antiAffinity=preferred,upgrade.allowUnready=true")
+	upgraded := make(chan error, 1)
+	go func() {
+		upgraded <- tc.ErrOf(r.try("helm", "upgrade", "braid", current.chart, "--reuse-values", "--set=antiAffinity=preferred,upgrade.allowUnready=true", timeout))
+	}()
 	r.awaitOutput("preferred", "get", "pod", "braid-2", "-ojsonpath={.spec.affinity}")
 	r.provision(1)
+	tc.Must(t, <-upgraded)
 	r.settle(3)
 	r.checkKeys("k", "k1")
 	r.upgrade("upgrade.allowUnready=false")
