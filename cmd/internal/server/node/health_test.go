@@ -24,7 +24,7 @@ func (c *testCluster) hastenHealth() {
 
 func (n *testNode) probePage(path string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
-	n.n.gateway.MetricsHandler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+	n.n.gateway.MetricsHandler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+path, nil))
 	return w
 }
 
