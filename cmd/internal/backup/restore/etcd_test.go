@@ -104,9 +104,7 @@ func checkImport(t *testing.T, im *Import, want *pb.RangeResponse, bump int64) *
 	t.Helper()
 	before := tree(t, im.Dir.Member())
 	check(t, im.Run(t.Context()))
-	after := tree(t, im.Dir.Member())
-	delete(after, filepath.Join(im.Dir.Member(), "imported-by-braid"))
-	if !maps.Equal(before, after) {
+	if !maps.Equal(before, tree(t, im.Dir.Member())) {
 		t.Error("the import changed etcd's files")
 	}
 	return checkFixture(t, im.Dir.Data, want, bump)
