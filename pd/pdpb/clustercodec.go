@@ -170,6 +170,7 @@ func AppendGroupReports(b []byte, list []GroupReport) []byte {
 	return appendMessage(b, &clusterpb.ReportResponse{Reports: convert(list, func(g GroupReport) *clusterpb.GroupReport {
 		return &clusterpb.GroupReport{
 			Group: uint64(g.Group), Epoch: g.Epoch, Leader: uint64(g.Leader), Frozen: uint64(g.Frozen), Comparing: g.Comparing,
+			Obstacle: g.Obstacle, Undecided: g.Undecided,
 			Peers: convert(g.Peers, func(p PeerReport) *clusterpb.PeerReport {
 				return &clusterpb.PeerReport{Store: uint64(p.Store), Copy: p.Copy, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes, Installing: p.Installing}
 			}),
@@ -184,6 +185,7 @@ func (d *Dec) GroupReports() []GroupReport {
 	return convert(r.Reports, func(g *clusterpb.GroupReport) GroupReport {
 		return GroupReport{
 			Group: raftid.GroupID(g.Group), Epoch: g.Epoch, Leader: raftid.StoreID(g.Leader), Frozen: AttemptID(g.Frozen), Comparing: g.Comparing,
+			Obstacle: g.Obstacle, Undecided: g.Undecided,
 			Peers: convert(g.Peers, func(p *clusterpb.PeerReport) PeerReport {
 				return PeerReport{Store: raftid.StoreID(p.Store), Copy: p.Copy, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes, Installing: p.Installing}
 			}),

@@ -194,6 +194,10 @@ type GroupReport struct {
 	Frozen AttemptID
 	// Comparing is set while a change of voters waits for a comparison of the replicas. Release 0.8 never sets it.
 	Comparing bool
+	// Obstacle names the slow replica or the difference that holds up that change. Undecided is set if only an operator
+	// can settle the difference. Release 0.9 sets neither.
+	Obstacle  string
+	Undecided bool
 }
 
 // PeerReport is the progress of one replica.

@@ -143,7 +143,7 @@ func TestMoveWaitsForItsComparison(t *testing.T) {
 	w.comparing = func(x *simRegion) bool { return w.now < x.copiedAt+5*time.Minute }
 	w.add()
 	w.advance(4 * time.Minute)
-	if status, _ := w.memory.Status(); !status.Operators[len(status.Operators)-1].Comparing {
+	if status, _ := w.memory.Status(); status.Operators[len(status.Operators)-1].HeldUp != WaitComparing {
 		t.Errorf("the last operators are %v", lastOperators(status))
 	}
 	w.converge(time.Hour)

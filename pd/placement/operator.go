@@ -46,11 +46,12 @@ type Operator struct {
 	Reason   string
 	Began    time.Duration
 	Result   string // empty while it runs
-	// Comparing is set if a move's copy is complete, and its replicas are being compared.
-	Comparing bool
+	// HeldUp says why the leader does not give a vote to a move's complete copy, if it has said so.
+	HeldUp string
 
 	region    *regionState
 	from, to  *storeState
+	sender    *storeState // of a move's copy, as of this tick; nil if the region has no leader
 	beganTick int
 	// refusedTicks counts the ticks in which the target of a move was ready to vote, and no comparison explained why
 	// it did not. refusedAt is the last of them.
@@ -86,17 +87,26 @@ func (s *scheduler) start(r *regionState, o Operator) {
 	r.operator, s.running = &o, append(s.running, &o)
 	s.started++
 	s.charge(&o)
+	o.chargeCopy()
 }
 
-// charge takes an operator from the budgets, and counts its effect as if it were done.
+// chargeCopy takes a move from the budgets of copies. It follows charge.
+func (o *Operator) chargeCopy() {
+	if o.Kind != MoveReplica {
+		return
+	}
+	o.to.receiving += o.region.copyWeight()
+	if o.sender != nil {
+		o.sender.sending += o.region.copyWeight()
+	}
+}
+
+// charge takes an operator from the budgets other than those of copies, and counts its effect as if it were done.
 func (s *scheduler) charge(o *Operator) {
 	s.count[o.Kind]++
 	switch r := o.region; o.Kind {
 	case MoveReplica:
-		o.to.receiving += r.copyWeight()
-		if r.leader != nil {
-			r.leader.sending += r.copyWeight()
-		}
+		o.sender = r.leader
 		o.from.diskOutgoing += float64(r.bytes)
 		o.to.diskIncoming += float64(r.bytes)
 		if i := slices.Index(r.voters, o.from); i >= 0 {
@@ -198,7 +208,7 @@ func moveResult(o *Operator) string {
 	case o.stalledTicks >= stallTicks:
 		return resultTimeout
 	case !votes && o.from.alive && o.refusedTicks >= stallTicks:
-		return resultRefused // as while the replicas differ; repairs need the move's budget
+		return resultRefused // as while the replicas differ; other regions need the move's budget
 	}
 	return ""
 }
@@ -206,16 +216,16 @@ func moveResult(o *Operator) string {
 // noteCopied records that a learner is ready to vote. The scheduler may be nil. A comparison can wait for minutes
 // behind those of other moves, so it stops the move's clock. It does not reset it, because replicas that differ are
 // compared again and again.
-func (s *scheduler) noteCopied(group raftid.GroupID, store raftid.StoreID, comparing bool) {
+func (s *scheduler) noteCopied(store raftid.StoreID, report *pdpb.GroupReport) {
 	if s == nil {
 		return
 	}
-	o := s.region(group).operator
+	o := s.region(report.Group).operator
 	if o == nil || o.Kind != MoveReplica || o.To != store {
 		return
 	}
-	o.Comparing = comparing
-	if !comparing && o.refusedAt != s.tick {
+	o.HeldUp = heldUp(report)
+	if !report.Comparing && o.refusedAt != s.tick {
 		o.refusedTicks, o.refusedAt = o.refusedTicks+1, s.tick
 	}
 }

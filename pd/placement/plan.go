@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -162,8 +163,11 @@ func Plan(v View, memory *Memory, now time.Duration) Round {
 		}
 	}
 	memory.fills = p.fills
-	// A group with one voter, as after a recovery, must not queue behind those that have copies to spare.
-	slices.SortStableFunc(work, func(a, b *pdpb.Descriptor) int { return min(len(a.Voters()), 2) - min(len(b.Voters()), 2) })
+	urgency := make(map[raftid.GroupID]int, len(work))
+	for _, g := range work {
+		urgency[g.ID] = p.urgency(g)
+	}
+	slices.SortStableFunc(work, func(a, b *pdpb.Descriptor) int { return urgency[b.ID] - urgency[a.ID] })
 	for _, g := range work {
 		p.group(g)
 	}
@@ -184,6 +188,18 @@ func Plan(v View, memory *Memory, now time.Duration) Round {
 		p.round.Polls = append(p.round.Polls, Poll{store, slices.Compact(p.polls[store])})
 	}
 	return p.round
+}
+
+// urgency orders the groups that queue for copies. One with a single voter, as after a recovery, comes first, and a
+// repair does not wait for a drain.
+func (p *planner) urgency(g *pdpb.Descriptor) int {
+	switch {
+	case len(g.Voters()) < 2:
+		return 2
+	case p.lostVoter(g) != 0:
+		return 1
+	}
+	return 0
 }
 
 // countFills forgets what is out of date about a group, and charges its unfilled learners to their stores.
@@ -269,6 +285,9 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 	if len(drop) > 0 { // one that is down first: the quorum gains by it
 		victim = drop[max(0, slices.IndexFunc(drop, func(s raftid.StoreID) bool { return !p.alive[s] }))]
 	}
+	if p.alive[victim] && len(voters) < len(o.voters) {
+		victim = 0 // a missing voter is added first, because giving up a running one waits for a comparison
+	}
 	if g.ID == raftid.PDGroup && p.alive[victim] && p.members[victim].Leaving && p.regions[victim] > 0 {
 		p.wait(g, victim, "the member's regions move first")
 		return false
@@ -282,15 +301,14 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 		case !report.Peer(store).Copy:
 			p.waitForCopy(g, store, WaitCopying)
 		default:
-			if store == o.move.To && slices.Contains(drop, o.move.From) {
+			if victim != 0 && store == o.move.To && slices.Contains(drop, o.move.From) && p.alive[o.move.From] == p.alive[victim] {
 				victim = o.move.From
 			}
-			p.scheduler.noteCopied(g.ID, store, report.Comparing)
-			if report.Comparing {
-				p.wait(g, report.Leader, WaitComparing)
-				p.comparing = append(p.comparing, g.ID)
+			if p.alive[victim] { // a repair takes the copy, whatever it was made for
+				victim = cmp.Or(p.lostVoter(g), victim)
 			}
-			p.change(g, pdpb.EnterJoint, store, victim)
+			p.scheduler.noteCopied(store, &report)
+			p.enterJoint(g, store, victim)
 			return true
 		}
 	}
@@ -301,10 +319,33 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 	// A leaving member that is down goes even without a replacement. It protects no data, and two such
 	// members could each be the other's only replacement.
 	if victim != 0 && len(add) == 0 && (len(voters) > o.want || !p.alive[victim] && len(voters) > 1) {
-		p.change(g, pdpb.EnterJoint, 0, victim)
+		p.enterJoint(g, 0, victim)
 		return true
 	}
 	return false
+}
+
+// enterJoint also reports why the leader has not taken the step so far.
+func (p *planner) enterJoint(g *pdpb.Descriptor, add, remove raftid.StoreID) {
+	report := p.memory.reports[g.ID]
+	switch {
+	case report.Obstacle != "":
+		p.wait(g, 0, report.Obstacle)
+	case report.Comparing:
+		p.wait(g, report.Leader, WaitComparing)
+	}
+	if report.Comparing {
+		p.comparing = append(p.comparing, g.ID)
+	}
+	p.change(g, pdpb.EnterJoint, add, remove)
+}
+
+// heldUp returns why a leader keeps its voters, or "".
+func heldUp(report *pdpb.GroupReport) string {
+	if report.Comparing {
+		return cmp.Or(report.Obstacle, WaitComparing)
+	}
+	return report.Obstacle
 }
 
 // successorLagMax is how many entries a new leader may be behind the most current voter. It serves nothing until it has

@@ -5,7 +5,10 @@ import (
 	"slices"
 
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 )
+
+const reasonRepair = "repair"
 
 // healthy reports whether all voters run. Only a repair moves a replica of a region that is not.
 func (r *regionState) healthy() bool {
@@ -113,7 +116,7 @@ func (s *scheduler) repair() {
 				}
 			}
 			if lost >= atLeast {
-				s.move(r, from, s.target(r, from, diskCritical), "repair")
+				s.move(r, from, s.target(r, from, diskCritical), reasonRepair)
 			}
 			return lost >= atLeast
 		})
@@ -121,6 +124,20 @@ func (s *scheduler) repair() {
 	if lostStores > 0 {
 		s.spreadSenders()
 	}
+}
+
+// lostVoter returns a voter whose repair is due, or zero.
+func (l *layout) lostVoter(g *pdpb.Descriptor) raftid.StoreID {
+	s := l.scheduler
+	if s == nil || s.paused() {
+		return 0
+	}
+	for _, store := range g.Voters() {
+		if st := s.storeByID[store]; st != nil && st.lost && !l.alive[store] {
+			return store
+		}
+	}
+	return 0
 }
 
 // relieveDisks moves large regions off full disks, a few at a time because the space comes back late.

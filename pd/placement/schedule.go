@@ -87,9 +87,14 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 	markMinorZone(s)
 	s.assessBalance()
 	s.countPartners()
+	// A repair waits only for other repairs: the remaining moves may hold their budgets for as long as a comparison takes.
+	chargeCopies(s.running, func(o *Operator) bool { return o.Reason == reasonRepair })
 	if !s.paused() {
 		s.cancelStuckMoves()
 		s.repair()
+	}
+	chargeCopies(s.running, func(o *Operator) bool { return o.Reason != reasonRepair })
+	if !s.paused() {
 		s.spreadZones()
 		s.relieveDisks()
 		adoptSpares(s)
@@ -99,6 +104,14 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 		s.mergeRegions()
 	}
 	s.requestOperators()
+}
+
+func chargeCopies(operators []*Operator, match func(*Operator) bool) {
+	for _, o := range operators {
+		if match(o) {
+			o.chargeCopy()
+		}
+	}
 }
 
 func (s *scheduler) paused() bool { return s.dir.Cluster.Paused }

@@ -31,7 +31,7 @@ func (s *scheduler) spreadSenders() {
 		if backlog[r.leader]-backlog[to] >= 2*size {
 			backlog[r.leader] -= size
 			backlog[to] += size
-			s.transfer(r, to, "repair")
+			s.transfer(r, to, reasonRepair)
 		}
 	}
 }

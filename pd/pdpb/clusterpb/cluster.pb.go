@@ -700,6 +700,8 @@ type GroupReport struct {
 	Peers         []*PeerReport          `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"`
 	Frozen        uint64                 `protobuf:"varint,5,opt,name=frozen,proto3" json:"frozen,omitempty"`
 	Comparing     bool                   `protobuf:"varint,6,opt,name=comparing,proto3" json:"comparing,omitempty"`
+	Obstacle      string                 `protobuf:"bytes,7,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	Undecided     bool                   `protobuf:"varint,8,opt,name=undecided,proto3" json:"undecided,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -772,6 +774,20 @@ func (x *GroupReport) GetFrozen() uint64 {
 func (x *GroupReport) GetComparing() bool {
 	if x != nil {
 		return x.Comparing
+	}
+	return false
+}
+
+func (x *GroupReport) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
+func (x *GroupReport) GetUndecided() bool {
+	if x != nil {
+		return x.Undecided
 	}
 	return false
 }
@@ -1255,14 +1271,16 @@ const file_pd_pdpb_clusterpb_cluster_proto_rawDesc = "" +
 	"\x0esnapshot_bytes\x18\x04 \x01(\x04R\rsnapshotBytes\x12\x1e\n" +
 	"\n" +
 	"installing\x18\x05 \x01(\bR\n" +
-	"installing\"\xbb\x01\n" +
+	"installing\"\xf5\x01\n" +
 	"\vGroupReport\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06leader\x18\x03 \x01(\x06R\x06leader\x122\n" +
 	"\x05peers\x18\x04 \x03(\v2\x1c.braid.cluster.v1.PeerReportR\x05peers\x12\x16\n" +
 	"\x06frozen\x18\x05 \x01(\x04R\x06frozen\x12\x1c\n" +
-	"\tcomparing\x18\x06 \x01(\bR\tcomparing\"'\n" +
+	"\tcomparing\x18\x06 \x01(\bR\tcomparing\x12\x1a\n" +
+	"\bobstacle\x18\a \x01(\tR\bobstacle\x12\x1c\n" +
+	"\tundecided\x18\b \x01(\bR\tundecided\"'\n" +
 	"\rReportRequest\x12\x16\n" +
 	"\x06groups\x18\x01 \x03(\x04R\x06groups\"I\n" +
 	"\x0eReportResponse\x127\n" +

@@ -164,7 +164,7 @@ func (p *pass) run(ctx context.Context) (result passResult) {
 			p.attempts[d.ID] = attempt{now, pause, time.Now().Add(pause)}
 		}
 		// The bound lets a pass keep up with a short interval, and with a store of any size.
-		rest := min(p.rest*time.Since(began), cmp.Or(p.cfg.Interval, retryMax)/time.Duration(2*held))
+		rest := min(p.rest*time.Since(began), cmp.Or(max(0, p.cfg.Interval), retryMax)/time.Duration(2*held))
 		if task.Sleep(ctx, rest) != nil {
 			return result
 		}

@@ -64,7 +64,8 @@ type Config struct {
 	Ledger *Ledger
 	// Log returns the bounds of a region's local log.
 	Log func(pdpb.RegionID) LogBounds
-	// Interval is the age at which a comparison is repeated; zero also disables the comparisons of copies.
+	// Interval is the age at which a comparison is repeated; zero or less disables that, and those
+	// of copies, departing voters and PD.
 	// CompactInterval is how often to look for a new compaction, which starts a pass; zero disables that.
 	Interval, CompactInterval time.Duration
 	// RetryPause is the shortest pause before a comparison is repeated.
@@ -134,6 +135,10 @@ type comparison struct {
 	failures map[raftid.StoreID]error
 	keep     raftid.StoreID // the member whose data the operator has declared right, or zero
 	skipped  string         // why no replica was asked
+
+	// Optional: the voter that is about to be demoted, and who is told the names of slow replicas.
+	leaver raftid.StoreID
+	onSlow func(names string)
 }
 
 // compareCaughtUp first waits for a lagging replica, for as long as it applies its backlog. It skips one that has stalled.
@@ -164,7 +169,12 @@ func (c *Checker) compareCaughtUp(ctx context.Context, r *host.Replica, keep raf
 // compare judges a region, tells its replicas the outcome and reports a lasting conflict. An error means that no
 // region can be compared now.
 func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor, keep raftid.StoreID) (comparison, error) {
-	x := comparison{region: *d, keep: keep}
+	return c.conduct(ctx, comparison{region: *d, keep: keep})
+}
+
+// conduct is compare for a comparison whose region and options are set.
+func (c *Checker) conduct(ctx context.Context, x comparison) (comparison, error) {
+	d, keep := &x.region, x.keep
 	if d.Joint() {
 		x.skipped = "its voters are changing"
 		c.skipped.Inc()
@@ -177,7 +187,7 @@ func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor, keep raftid.S
 			c.skipped.Inc()
 			return comparison{}, err
 		}
-		x.got, x.failures = c.collect(ctx, d, x.point)
+		c.collect(ctx, &x)
 		if err := ctx.Err(); err != nil {
 			return comparison{}, err
 		}

@@ -3,6 +3,7 @@ package integrity
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,33 +24,69 @@ const (
 	digestTimeout = time.Hour
 	// pauseMax bounds the rest after a chunk, which otherwise lasts as long as the chunk took.
 	pauseMax = 50 * time.Millisecond
+	// A replica is far slower than the others once it has taken slowFactor times as long, plus slowPauses RetryPauses.
+	slowFactor, slowPauses = 4, 3
 )
 
-var errDown = errors.New("the member is down")
+var (
+	errDown = errors.New("the member is down")
+	errSlow = errors.New("the member is far slower than the others")
+)
 
-// collect asks all replicas at once, so that they pin their state before a compaction can pass the point.
-func (c *Checker) collect(ctx context.Context, d *pdpb.Descriptor, point pdpb.ReadPoint) (digests, map[raftid.StoreID]error) {
+// collect asks all replicas at once, so that they pin their state before a compaction can pass the point. It names those
+// that are far slower than the others, and gives up on x.leaver if that is one of them and its hash can change nothing.
+func (c *Checker) collect(ctx context.Context, x *comparison) {
+	d := &x.region
 	req := &integritypb.DigestRequest{
-		Region: uint64(d.ID), Epoch: d.Epoch, Cut: uint64(point.Cut), Revision: int64(point.Rev), CompactRevision: int64(point.Floor),
+		Region: uint64(d.ID), Epoch: d.Epoch, Cut: uint64(x.point.Cut), Revision: int64(x.point.Rev), CompactRevision: int64(x.point.Floor),
 	}
-	got, failures := digests{}, map[raftid.StoreID]error{}
-	var mu sync.Mutex
+	type response struct {
+		store  raftid.StoreID
+		digest *integritypb.DigestResponse
+		err    error
+	}
+	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	responses := make(chan response, len(d.Peers))
+	var pending []raftid.StoreID
 	for _, p := range d.Peers {
+		pending = append(pending, p.Store)
 		wg.Go(func() {
-			resp, err := c.askWhileAlive(ctx, p.Store, req)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				c.logFor(d).Debug("replica did not provide a hash", zap.Stringer("member-id", p.Store), zap.Error(err))
-				failures[p.Store] = err
-			} else {
-				got[p.Store] = resp
-			}
+			digest, err := c.askWhileAlive(ctx, p.Store, req)
+			responses <- response{p.Store, digest, err}
 		})
 	}
-	wg.Wait()
-	return got, failures
+	x.got, x.failures = digests{}, map[raftid.StoreID]error{}
+	var usual time.Duration // until the latest hash
+	var overdue <-chan time.Time
+	for began := time.Now(); len(pending) > 0; {
+		select {
+		case r := <-responses:
+			pending = slices.DeleteFunc(pending, func(store raftid.StoreID) bool { return store == r.store })
+			if r.err != nil {
+				c.logFor(d).Debug("replica did not provide a hash", zap.Stringer("member-id", r.store), zap.Error(r.err))
+				x.failures[r.store] = r.err
+			} else {
+				x.got[r.store], usual = r.digest, time.Since(began)
+			}
+			if len(x.got) >= len(pending) {
+				overdue = time.After(slowFactor*usual + slowPauses*c.cfg.RetryPause - time.Since(began))
+			}
+		case <-overdue:
+			names := joinNames(pending, c.nameOf)
+			c.logFor(d).Warn("replica is far slower than the others to give a hash; check its disk", zap.String("members", names),
+				zap.Duration("others-took", usual), zap.Duration("waited", time.Since(began)))
+			if slices.Equal(pending, []raftid.StoreID{x.leaver}) && judge(d, x.got, 0).corroborated {
+				x.failures[x.leaver] = errSlow
+				return
+			}
+			if x.onSlow != nil {
+				x.onSlow(names)
+			}
+		}
+	}
 }
 
 // askWhileAlive gives up on a store that counts as down, as one with a stalled disk does, because a move may be waiting.

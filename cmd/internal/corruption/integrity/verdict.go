@@ -22,6 +22,8 @@ type verdict struct {
 	differs   bool // some replica differs from another
 	majority  bool // of all voters has one hash
 	conflict  bool // voters differ and there is no majority
+	// corroborated is set if no replica differs, and two of the voters that responded are witnesses.
+	corroborated bool
 	// outliers are known to be wrong. It is empty if the replicas differ, but it is not known which are right.
 	outliers []raftid.StoreID
 }
@@ -60,6 +62,9 @@ func judge(d *pdpb.Descriptor, got digests, keep raftid.StoreID) verdict {
 		}
 	}
 	v.conflict = !v.majority && len(votes) > 1
+	for _, n := range witnesses {
+		v.corroborated = !v.differs && n >= 2
+	}
 
 	// A replica and its copy are one witness, however large a majority they make.
 	known := v.majority && witnesses[winner] >= min(2, len(voters))
@@ -89,19 +94,23 @@ func (x *comparison) earned(store raftid.StoreID) integritypb.Trust {
 
 // explain says what follows from a difference.
 func (v *verdict) explain(nameOf func(raftid.StoreID) string) string {
-	var names []string
-	for _, store := range v.outliers {
-		names = append(names, nameOf(store))
-	}
 	switch {
-	case len(names) > 0:
-		return "wrong data on " + strings.Join(names, " and ") + ", which will be rebuilt"
+	case len(v.outliers) > 0:
+		return "wrong data on " + joinNames(v.outliers, nameOf) + ", which will be rebuilt"
 	case !v.allVoters:
 		return "undecided until the other voters respond"
 	case v.majority:
 		return "undecided, because the replicas that agree may be copies of each other"
 	}
 	return "undecided, because no hash has a majority"
+}
+
+func joinNames(stores []raftid.StoreID, nameOf func(raftid.StoreID) string) string {
+	var names []string
+	for _, store := range stores {
+		names = append(names, nameOf(store))
+	}
+	return strings.Join(names, " and ")
 }
 
 func keysHash(r *integritypb.DigestResponse) string { return string(r.GetVersions()) }

@@ -18,7 +18,7 @@ func (n *Node) openMembership() {
 		Connected: func(id raftid.StoreID) (time.Duration, bool) { return n.net.ConnectedFor(id), n.net.Alive(id) },
 		Zone:      func(id raftid.StoreID) string { return n.zones.Zone(id) },
 		Transfer:  n.store.Leaders.Transfer, Policy: n.schedulerPolicy(), Store: n.store.Load,
-		Comparing:   func(id raftid.GroupID) bool { return n.repair.Checker().Comparing(id) },
+		Annotate:    func(r *pdpb.GroupReport) { n.repair.Checker().Annotate(r) },
 		AdmitChange: func(ctx context.Context, c pdpb.PeerChange) error { return n.repair.Checker().AdmitChange(ctx, c) },
 	})
 	n.registry.MustRegister(n.membership.Metrics())

@@ -155,8 +155,8 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 		if o.Result == "" {
 			x.Waiting, merging[o.Group] = waits[o.Group].Reason, o.Kind == placement.MergeRegions
 		}
-		if o.Result == "" && o.Comparing { // the round's own reason alternates with each attempt
-			x.Waiting = placement.WaitComparing
+		if o.Result == "" && o.HeldUp != "" { // the round's own reason alternates with each attempt
+			x.Waiting = o.HeldUp
 		}
 		resp.Operators = append(resp.Operators, x)
 	}

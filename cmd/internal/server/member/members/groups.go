@@ -64,7 +64,9 @@ func (s *Service) serveReports(_ raftid.StoreID, ids []raftid.GroupID, reply fun
 	pending := len(led)
 	for _, g := range led {
 		g.ReportPeers(func(r pdpb.GroupReport, leading bool) {
-			r.Comparing = s.cfg.Comparing != nil && s.cfg.Comparing(r.Group)
+			if s.cfg.Annotate != nil {
+				s.cfg.Annotate(&r)
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			if leading {

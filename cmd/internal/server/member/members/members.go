@@ -56,8 +56,8 @@ type Config struct {
 	LedGroup func(raftid.GroupID) Group
 	// AdmitChange, if set, may delay or refuse a step that demotes a voter of a group that this store leads.
 	AdmitChange func(context.Context, pdpb.PeerChange) error
-	// Comparing, if set, reports whether AdmitChange waits for a comparison of a group's replicas.
-	Comparing func(raftid.GroupID) bool
+	// Annotate, if set, adds to a group's report why AdmitChange holds up a step.
+	Annotate func(*pdpb.GroupReport)
 	// Transfer asks a group's leader to transfer leadership; if optional, only to a replica that keeps up.
 	Transfer    func(ctx context.Context, leader raftid.StoreID, group raftid.GroupID, to raftid.ReplicaID, optional bool) error
 	Strict      bool // etcd's --strict-reconfig-check

@@ -23,6 +23,7 @@ const (
 var errRemoved = fmt.Errorf("this member has been removed: %w", admin.ErrUnavailable)
 
 // awaitRemoval returns once a leaving member is gone. It restarts the request timeout while the member's replicas advance.
+// It fails at a difference that only an operator can settle, because a timeout would not name it.
 func (s *Service) awaitRemoval(ctx context.Context, id raftid.StoreID) error {
 	var progress removalProgress
 	for {
@@ -33,7 +34,13 @@ func (s *Service) awaitRemoval(ctx context.Context, id raftid.StoreID) error {
 			return err
 		}
 		groups := groupsOn(s.cfg.Oracle.Directory(), id)
-		if progress.advanced(groups.Regions, s.allReports(ctx, groups), s.now()) {
+		reports := s.allReports(ctx, groups)
+		for _, r := range reports {
+			if r.Undecided {
+				return fmt.Errorf("the member stays until region %d can do without it: %s", r.Group, r.Obstacle)
+			}
+		}
+		if progress.advanced(groups.Regions, reports, s.now()) {
 			router.Progress(ctx)
 		}
 	}
