@@ -80,22 +80,23 @@ func Promoted(d *order.Directory, id raftid.StoreID) bool {
 	if m, _ := d.Cluster.Member(id); !m.Started {
 		return false
 	}
-	n := VotingMembers(d.Cluster)
 	for g := range Groups(d) {
-		if g.HasRole(id, pdpb.Voter) {
-			continue
-		}
-		voters := 0
-		for _, p := range g.Peers {
-			if m, ok := d.Cluster.Member(p.Store); ok && m.CanVote() && p.Role == pdpb.Voter {
-				voters++
-			}
-		}
-		if voters < min(n, VotersMax(d, g.ID)) {
+		if !g.HasRole(id, pdpb.Voter) && MissingVoters(d, g) > 0 {
 			return false
 		}
 	}
 	return true
+}
+
+// MissingVoters returns by how many a group is short of N1's count, without its voters that are changing or leaving.
+func MissingVoters(d *order.Directory, g *pdpb.Descriptor) int {
+	missing := VotersWanted(d, g.ID)
+	for _, p := range g.Peers {
+		if m, ok := d.Cluster.Member(p.Store); ok && m.CanVote() && p.Role == pdpb.Voter {
+			missing--
+		}
+	}
+	return max(0, missing)
 }
 
 // InEffect reports whether the table shows the result of a command that would be refused if it were repeated.

@@ -83,6 +83,8 @@ type Round struct {
 	Steps    []Step
 	Commands []pdpb.Command // for the placement group
 	Waits    []Wait
+	// Promoted are the members that may serve although the table has not finished their promotion; see hasItsShare.
+	Promoted []raftid.StoreID
 
 	// From the scheduler, once per tick.
 	Stats    []StatsPoll
@@ -134,6 +136,7 @@ type planner struct {
 	promotions map[copyID]bool
 	// comparing are the groups whose reports showed a comparison in this round.
 	comparing []raftid.GroupID
+	shortages []shortage
 	round     Round
 }
 
@@ -181,6 +184,8 @@ func Plan(v View, memory *Memory, now time.Duration) Round {
 			p.round.Commands = append(p.round.Commands, pdpb.Command{Kind: pdpb.FinishRemoval, Member: m.ID})
 		case !m.Leaving && m.State == pdpb.MemberPromoting && membership.Promoted(p.dir, m.ID):
 			p.round.Commands = append(p.round.Commands, pdpb.Command{Kind: pdpb.FinishPromotion, Member: m.ID})
+		case m.State == pdpb.MemberPromoting && p.hasItsShare(m):
+			p.round.Promoted = append(p.round.Promoted, m.ID)
 		}
 	}
 	for _, store := range slices.Sorted(maps.Keys(p.polls)) {
@@ -226,6 +231,7 @@ func (p *planner) countFills(g *pdpb.Descriptor) {
 func (p *planner) group(g *pdpb.Descriptor) {
 	o := p.goal(g)
 	p.trackCopies(g, &o)
+	p.noteShortage(g, &o)
 	if s, ok := p.memory.issued[g.ID]; ok {
 		p.wait(g, s.Leader, "a change is in progress")
 		return

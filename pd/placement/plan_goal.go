@@ -181,7 +181,9 @@ func (l *layout) goal(g *pdpb.Descriptor) goal {
 	for len(o.voters) > o.want {
 		o.voters = l.dropSurplus(g, o.voters)
 	}
-	for vacancies := l.vacancies(g, o.want); len(o.voters)+len(o.awaited) < o.want; vacancies-- {
+	// A replacement that starts raises N1's count, so it must not take one of the places that exist without it.
+	places := min(len(l.voting)+l.unstartedReplacements(), limit)
+	for vacancies := l.vacancies(g, places); len(o.voters)+len(o.awaited) < places; vacancies-- {
 		m := l.nextVoter(g, &o, vacancies > 0)
 		if m == nil {
 			break
@@ -196,6 +198,7 @@ func (l *layout) goal(g *pdpb.Descriptor) goal {
 			l.holdings()[m.ID] += l.weigh(g)
 		}
 	}
+	o.awaited = o.awaited[:min(len(o.awaited), o.want-len(o.voters))]
 	return o
 }
 

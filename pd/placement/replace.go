@@ -126,6 +126,13 @@ func (l *layout) vacancies(g *pdpb.Descriptor, want int) int {
 	return want
 }
 
+func (l *layout) unstartedReplacements() (n int) {
+	for id := range l.replacements {
+		n += boolToInt(!l.members[id].Started && l.awaits(l.members[id]))
+	}
+	return n
+}
+
 // awaits reports whether vacancies are kept for a replacement that is not running.
 func (l *layout) awaits(m *pdpb.Member) bool {
 	s := l.scheduler

@@ -149,6 +149,8 @@ func (v *View) state(st *adminpb.StoreStatus) string {
 		return StateDrained
 	case !m.Draining && !m.Started:
 		return "unstarted"
+	case !m.Draining && slices.Contains(v.Scheduler.GetPromotedStores(), st.Id):
+		return pdpb.MemberVoter.String()
 	}
 	return m.Status()
 }

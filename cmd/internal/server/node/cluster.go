@@ -62,8 +62,13 @@ func (c *clusterView) syncMembers(ctx context.Context) error {
 
 // IsLearner stays true until the member's promotion is complete (N2).
 func (c *clusterView) IsLearner() bool {
-	m, _ := c.n.table().Member(c.n.self)
-	return m.State != pdpb.MemberVoter
+	select {
+	case <-c.n.membership.OwnShare():
+		return false
+	default:
+		m, _ := c.n.table().Member(c.n.self)
+		return m.State != pdpb.MemberVoter
+	}
 }
 
 func (c *clusterView) Leader() uint64 { return uint64(c.n.oracle.KnownLeader()) }

@@ -46,6 +46,8 @@ func (n *Node) awaitPromotion(ctx context.Context) error {
 		}
 		select {
 		case <-changed:
+		case <-n.membership.OwnShare():
+			return nil
 		case <-remind.C:
 			n.log.Info(`waiting for this member's replicas to catch up and vote; "braid store list" on another member shows the progress`)
 		case err := <-n.fatal:

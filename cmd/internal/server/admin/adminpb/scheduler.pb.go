@@ -237,8 +237,10 @@ type SchedulerStatusResponse struct {
 	RegionReplicas   uint32                 `protobuf:"varint,6,opt,name=region_replicas,json=regionReplicas,proto3" json:"region_replicas,omitempty"` // 0 at cluster version 1
 	Waits            []*Wait                `protobuf:"bytes,7,rep,name=waits,proto3" json:"waits,omitempty"`                                          // one for each group that waits
 	Progress         *CopyProgress          `protobuf:"bytes,8,opt,name=progress,proto3" json:"progress,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Members whose replicas vote, while the table keeps them promoting until another member's replacement has its own.
+	PromotedStores []uint64 `protobuf:"varint,9,rep,packed,name=promoted_stores,json=promotedStores,proto3" json:"promoted_stores,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SchedulerStatusResponse) Reset() {
@@ -323,6 +325,13 @@ func (x *SchedulerStatusResponse) GetWaits() []*Wait {
 func (x *SchedulerStatusResponse) GetProgress() *CopyProgress {
 	if x != nil {
 		return x.Progress
+	}
+	return nil
+}
+
+func (x *SchedulerStatusResponse) GetPromotedStores() []uint64 {
+	if x != nil {
+		return x.PromotedStores
 	}
 	return nil
 }
@@ -1295,7 +1304,7 @@ const file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\breplicas\x18\x01 \x01(\rR\breplicas\"7\n" +
 	"\x19SetRegionReplicasResponse\x12\x1a\n" +
 	"\bprevious\x18\x01 \x01(\rR\bprevious\"\x18\n" +
-	"\x16SchedulerStatusRequest\"\x8e\x03\n" +
+	"\x16SchedulerStatusRequest\"\xb7\x03\n" +
 	"\x17SchedulerStatusResponse\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\x12+\n" +
 	"\x11operators_started\x18\x02 \x01(\x04R\x10operatorsStarted\x126\n" +
@@ -1304,7 +1313,8 @@ const file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\thot_spots\x18\x05 \x03(\v2\x17.braid.admin.v1.HotSpotR\bhotSpots\x12'\n" +
 	"\x0fregion_replicas\x18\x06 \x01(\rR\x0eregionReplicas\x12*\n" +
 	"\x05waits\x18\a \x03(\v2\x14.braid.admin.v1.WaitR\x05waits\x128\n" +
-	"\bprogress\x18\b \x01(\v2\x1c.braid.admin.v1.CopyProgressR\bprogress\"\x88\x02\n" +
+	"\bprogress\x18\b \x01(\v2\x1c.braid.admin.v1.CopyProgressR\bprogress\x12'\n" +
+	"\x0fpromoted_stores\x18\t \x03(\x04R\x0epromotedStores\"\x88\x02\n" +
 	"\fCopyProgress\x12+\n" +
 	"\x04left\x18\x01 \x01(\v2\x17.braid.admin.v1.BacklogR\x04left\x12!\n" +
 	"\fbytes_copied\x18\x02 \x01(\x04R\vbytesCopied\x12(\n" +

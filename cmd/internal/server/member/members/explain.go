@@ -146,6 +146,9 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 	for _, w := range waits {
 		resp.Waits = append(resp.Waits, &adminpb.Wait{Group: uint64(w.Group), Store: uint64(w.Store), Reason: w.Reason})
 	}
+	for _, id := range s.promoted {
+		resp.PromotedStores = append(resp.PromotedStores, uint64(id))
+	}
 	now := s.now()
 	add := func(o placement.Operator) {
 		x := &adminpb.Operator{

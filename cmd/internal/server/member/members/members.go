@@ -70,18 +70,21 @@ type Config struct {
 
 // Service is safe for concurrent use.
 type Service struct {
-	cfg     Config
-	origin  time.Time
-	metrics *metrics
+	cfg      Config
+	origin   time.Time
+	metrics  *metrics
+	ownShare chan struct{}
 
 	mu     sync.Mutex // guards the rest
 	memory placement.Memory
-	waits  []placement.Wait // of the last round
+	// Of the last round.
+	waits    []placement.Wait
+	promoted []raftid.StoreID
 }
 
 // New returns a service that serves its peers. The node calls Run.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, origin: time.Now()}
+	s := &Service{cfg: cfg, origin: time.Now(), ownShare: make(chan struct{})}
 	s.metrics = newMetrics(s)
 	changePeersCall.HandleInline(cfg.Peers, s.serveChange)
 	reportPeersCall.HandleInline(cfg.Peers, s.serveReports)

@@ -39,6 +39,7 @@ type runner struct {
 func (s *Service) Run(ctx context.Context) {
 	r := &runner{Service: s, logged: time.Now(), core: placement.NewRunner(s.cfg.Peers.Self, &s.memory)}
 	defer r.wg.Wait()
+	r.wg.Go(func() { s.watchOwnShare(ctx) })
 	var settled *order.Directory
 	for interval := roundMin; ; {
 		select {
@@ -90,7 +91,7 @@ func (r *runner) active(v placement.View) bool {
 	defer r.mu.Unlock()
 	active := r.core.Active(v)
 	if !active {
-		r.waits = nil
+		r.waits, r.promoted = nil, nil
 	}
 	return active
 }
@@ -99,7 +100,7 @@ func (r *runner) round(ctx context.Context, v placement.View) (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	round, requests := r.core.Next(v, r.now())
-	r.waits = round.Waits
+	r.waits, r.promoted = round.Waits, round.Promoted
 	for _, q := range requests {
 		r.wg.Go(func() {
 			resp, err := r.send(ctx, q)
