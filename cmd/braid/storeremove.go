@@ -13,7 +13,8 @@ import (
 )
 
 func removeStoresCommand(f *clientFlags) *cobra.Command {
-	return &cobra.Command{Use: "remove STORE...", Short: "drain members (names or ids) and remove them from the cluster",
+	var r reshape.Removal
+	cmd := &cobra.Command{Use: "remove STORE...", Short: "drain members (names or ids) and remove them from the cluster",
 		Long: "Check that the other members have room for the replicas, drain the given ones (names or ids) together,\n" +
 			"remove them, and show the progress. Keep them running until this command has succeeded. If it is\n" +
 			"interrupted, the drains go on; run it again to finish, or cancel them with braid store drain --undo.",
@@ -21,8 +22,11 @@ func removeStoresCommand(f *clientFlags) *cobra.Command {
 			if len(args) == 0 {
 				return usage(errors.New("name at least one store; usage: " + cmd.UseLine()))
 			}
-			return removeStores(cmd, f, &reshape.Removal{Names: args})
+			r.Names = args
+			return removeStores(cmd, f, &r)
 		}}
+	cmd.Flags().BoolVar(&r.AcceptZoneRisk, "accept-zone-risk", false, "remove them although the cluster would no longer survive the loss of a zone")
+	return cmd
 }
 
 func removeStores(cmd *cobra.Command, f *clientFlags, r *reshape.Removal) error {
@@ -31,7 +35,7 @@ func removeStores(cmd *cobra.Command, f *clientFlags, r *reshape.Removal) error 
 	}
 	// The given endpoints may all be among the members that leave. Credentials must not travel less safely than to those.
 	_, wantSecure, _ := f.target(f.endpoints[0])
-	for _, url := range r.StayingURLs {
+	for _, url := range r.URLs {
 		if _, secure, err := f.target(url); err == nil && secure == wantSecure && !slices.Contains(f.endpoints, url) {
 			f.endpoints = append(f.endpoints, url)
 		}

@@ -30,6 +30,12 @@ func CheckRemovals(v View, ids []raftid.StoreID) error {
 	return nil
 }
 
+// RemovesAllVoters reports whether no member that can vote would be left without some. Other requests can bring that
+// about after CheckRemovals has passed.
+func RemovesAllVoters(c *pdpb.Cluster, ids []raftid.StoreID) bool {
+	return !slices.ContainsFunc(c.Members, func(m pdpb.Member) bool { return m.CanVote() && m.Started && !slices.Contains(ids, m.ID) })
+}
+
 // NextRemovalCommand returns the next step in the removal of several members (N14), or nil if they are gone or replicas
 // have to move first.
 //

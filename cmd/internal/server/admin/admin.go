@@ -42,7 +42,7 @@ type Placement interface {
 	CancelMerge(ctx context.Context, region uint64) error
 	DrainStore(ctx context.Context, store uint64, drain bool) error
 	ReplaceStore(ctx context.Context, old raftid.StoreID, peerURLs []string) (pdpb.Member, error)
-	StartRemovals(context.Context, []raftid.StoreID) error
+	StartRemovals(ctx context.Context, ids []raftid.StoreID, acceptZoneRisk bool) error
 	ContinueRemovals(context.Context, []raftid.StoreID) (waiting string, err error)
 	SetReplicas(ctx context.Context, replicas int) (previous int, err error)
 	EnsurePDVoter(context.Context, raftid.StoreID) error

@@ -42,7 +42,7 @@ func (s *Server) RemoveStores(ctx context.Context, req *adminpb.RemoveStoresRequ
 		ids = append(ids, raftid.StoreID(id))
 	}
 	if !req.Continue {
-		return withStatus(&adminpb.RemoveStoresResponse{}, s.cfg.Placement.StartRemovals(ctx, ids))
+		return withStatus(&adminpb.RemoveStoresResponse{}, s.cfg.Placement.StartRemovals(ctx, ids, req.AcceptZoneRisk))
 	}
 	waiting, err := s.cfg.Placement.ContinueRemovals(ctx, ids)
 	return withStatus(&adminpb.RemoveStoresResponse{Waiting: waiting}, err)

@@ -6,6 +6,7 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/server/member/members"
+	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
@@ -17,7 +18,10 @@ func (n *Node) openMembership() {
 		Strict: !n.cfg.DisableStrictReconfigCheck, LearnersMax: n.cfg.MaxLearners(),
 		Connected: func(id raftid.StoreID) (time.Duration, bool) { return n.net.ConnectedFor(id), n.net.Alive(id) },
 		Zone:      func(id raftid.StoreID) string { return n.zones.Zone(id) },
-		Transfer:  n.store.Leaders.Transfer, Policy: n.schedulerPolicy(), Store: n.store.Load,
+		ZoneRisk: func(ctx context.Context, d *order.Directory, removed []raftid.StoreID) string {
+			return n.zones.RiskWithout(ctx, d, removed)
+		},
+		Transfer: n.store.Leaders.Transfer, Policy: n.schedulerPolicy(), Store: n.store.Load,
 		Annotate:    func(r *pdpb.GroupReport) { n.repair.Checker().Annotate(r) },
 		AdmitChange: func(ctx context.Context, c pdpb.PeerChange) error { return n.repair.Checker().AdmitChange(ctx, c) },
 	})

@@ -15,11 +15,14 @@ import (
 
 // Removal is one run of `braid store remove`.
 type Removal struct {
-	Names []string // or ids
+	Names          []string // or ids
+	AcceptZoneRisk bool
 
-	Stores      []*adminpb.Store // those that are named
-	StayingURLs []string         // the client URLs of the other running members
-	Refusal     error            // why the removal ended unfinished
+	Stores []*adminpb.Store // those that are named
+	// URLs are the client URLs of the running members. The named ones come last: they are the only ones left if a
+	// concurrent command removes the others.
+	URLs    []string
+	Refusal error // why the removal ended unfinished
 
 	ids []uint64
 }
@@ -30,7 +33,7 @@ func (r *Removal) Start(ctx context.Context, c adminpb.AdminClient) error {
 	if err != nil {
 		return err
 	}
-	*r = Removal{Names: r.Names}
+	*r = Removal{Names: r.Names, AcceptZoneRisk: r.AcceptZoneRisk}
 	for _, name := range r.Names {
 		s, err := find(pd, name)
 		if err != nil {
@@ -42,13 +45,18 @@ func (r *Removal) Start(ctx context.Context, c adminpb.AdminClient) error {
 	}
 	for _, s := range pd.Stores {
 		if s.Alive && !slices.Contains(r.ids, s.Id) {
-			r.StayingURLs = append(r.StayingURLs, s.ClientUrls...)
+			r.URLs = append(r.URLs, s.ClientUrls...)
+		}
+	}
+	for _, s := range r.Stores {
+		if s.Alive {
+			r.URLs = append(r.URLs, s.ClientUrls...)
 		}
 	}
 	if err := checkQuorum(pd); err != nil {
 		return err
 	}
-	_, err = c.RemoveStores(ctx, &adminpb.RemoveStoresRequest{Stores: r.ids})
+	_, err = c.RemoveStores(ctx, &adminpb.RemoveStoresRequest{Stores: r.ids, AcceptZoneRisk: r.AcceptZoneRisk})
 	return err
 }
 

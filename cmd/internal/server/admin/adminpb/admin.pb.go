@@ -1521,11 +1521,12 @@ func (x *ReplaceStoreResponse) GetPeerUrls() []string {
 }
 
 type RemoveStoresRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Stores        []uint64               `protobuf:"varint,1,rep,packed,name=stores,proto3" json:"stores,omitempty"`
-	Continue      bool                   `protobuf:"varint,2,opt,name=continue,proto3" json:"continue,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Stores         []uint64               `protobuf:"varint,1,rep,packed,name=stores,proto3" json:"stores,omitempty"`
+	Continue       bool                   `protobuf:"varint,2,opt,name=continue,proto3" json:"continue,omitempty"`
+	AcceptZoneRisk bool                   `protobuf:"varint,3,opt,name=accept_zone_risk,json=acceptZoneRisk,proto3" json:"accept_zone_risk,omitempty"` // start although the cluster would no longer survive the loss of a zone
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RemoveStoresRequest) Reset() {
@@ -1568,6 +1569,13 @@ func (x *RemoveStoresRequest) GetStores() []uint64 {
 func (x *RemoveStoresRequest) GetContinue() bool {
 	if x != nil {
 		return x.Continue
+	}
+	return false
+}
+
+func (x *RemoveStoresRequest) GetAcceptZoneRisk() bool {
+	if x != nil {
+		return x.AcceptZoneRisk
 	}
 	return false
 }
@@ -2402,10 +2410,11 @@ const file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc = "" +
 	"\tpeer_urls\x18\x02 \x03(\tR\bpeerUrls\"I\n" +
 	"\x14ReplaceStoreResponse\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\x04R\x05store\x12\x1b\n" +
-	"\tpeer_urls\x18\x02 \x03(\tR\bpeerUrls\"I\n" +
+	"\tpeer_urls\x18\x02 \x03(\tR\bpeerUrls\"s\n" +
 	"\x13RemoveStoresRequest\x12\x16\n" +
 	"\x06stores\x18\x01 \x03(\x04R\x06stores\x12\x1a\n" +
-	"\bcontinue\x18\x02 \x01(\bR\bcontinue\"0\n" +
+	"\bcontinue\x18\x02 \x01(\bR\bcontinue\x12(\n" +
+	"\x10accept_zone_risk\x18\x03 \x01(\bR\x0eacceptZoneRisk\"0\n" +
 	"\x14RemoveStoresResponse\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\tR\awaiting\"\x16\n" +
 	"\x14ClusterStatusRequest\"\xd6\x04\n" +

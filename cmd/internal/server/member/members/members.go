@@ -50,6 +50,8 @@ type Config struct {
 	Connected membership.Connected
 	// Zone returns the last known zone of a member, or "".
 	Zone func(raftid.StoreID) string
+	// ZoneRisk returns a zone whose loss the cluster would no longer survive without some members, or "".
+	ZoneRisk func(context.Context, *order.Directory, []raftid.StoreID) string
 	// Changed signals a new directory.
 	Changed <-chan struct{}
 	// LedGroup returns the local replica of a group if it leads, else nil.

@@ -35,10 +35,16 @@ func (s *Service) ReplaceStore(ctx context.Context, old raftid.StoreID, peerURLs
 }
 
 // StartRemovals checks that the cluster can do without some members, and drains them (N14).
-func (s *Service) StartRemovals(ctx context.Context, ids []raftid.StoreID) error {
+func (s *Service) StartRemovals(ctx context.Context, ids []raftid.StoreID, acceptZoneRisk bool) error {
 	return s.drive(ctx, func(v placement.View) (*pdpb.Command, error) {
 		if err := s.checkRemovals(ctx, v, ids); err != nil {
 			return nil, err
+		}
+		if !acceptZoneRisk {
+			if zone := s.cfg.ZoneRisk(ctx, v.Directory, ids); zone != "" {
+				return nil, placement.Denial(fmt.Sprintf("the cluster would no longer survive the loss of zone %q; "+
+					"choose members that leave the zones even, or give --accept-zone-risk", zone))
+			}
 		}
 		if cmd := placement.NextRemovalCommand(v, ids); cmd != nil && cmd.Kind == pdpb.DrainMember {
 			return cmd, nil
@@ -51,6 +57,10 @@ func (s *Service) StartRemovals(ctx context.Context, ids []raftid.StoreID) error
 // check says so.
 func (s *Service) ContinueRemovals(ctx context.Context, ids []raftid.StoreID) (waiting string, err error) {
 	err = s.drive(ctx, func(v placement.View) (*pdpb.Command, error) {
+		if placement.RemovesAllVoters(v.Directory.Cluster, ids) {
+			return nil, placement.Denial("other members were removed meanwhile, so no voting member would be left; " +
+				"run braid store drain --undo for those that stay")
+		}
 		cmd := placement.NextRemovalCommand(v, ids)
 		switch {
 		case cmd == nil:
