@@ -81,13 +81,7 @@ func (g *Group) followersSettled() bool {
 
 // hasMajority is true for no voters, as in the unused half of a configuration.
 func hasMajority(voters []uint64, live map[uint64]bool) bool {
-	n := 0
-	for _, id := range voters {
-		if live[id] {
-			n++
-		}
-	}
-	return len(voters) == 0 || n > len(voters)/2
+	return len(voters) == 0 || raftid.IsQuorum(voters, func(id uint64) bool { return live[id] })
 }
 
 func (g *Group) isDown(r raftid.ReplicaID) bool {

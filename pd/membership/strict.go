@@ -40,13 +40,13 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 	case pdpb.AddMember:
 		switch {
 		case voters == 1: // a sole member may always grow
-		case !cmd.Learner && started < Quorum(voters+1):
+		case !cmd.Learner && started < raftid.Quorum(voters+1):
 			return pdpb.RefusedNotEnoughStarted
-		case healthy < Quorum(voters+1):
+		case healthy < raftid.Quorum(voters+1):
 			return unhealthyError(unhealthy)
 		}
 	case pdpb.PromoteMember:
-		if target.State == pdpb.MemberLearner && started+1 < Quorum(voters+1) {
+		if target.State == pdpb.MemberLearner && started+1 < raftid.Quorum(voters+1) {
 			return pdpb.RefusedNotEnoughStarted
 		}
 	case pdpb.RemoveMember:
@@ -56,10 +56,10 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 		if target.Started {
 			started--
 		}
-		if started < Quorum(voters-1) {
+		if started < raftid.Quorum(voters-1) {
 			return pdpb.RefusedNotEnoughStarted
 		}
-		if _, up := connected(target.ID); (up || target.ID == self) && healthy-1 < Quorum(voters-1) {
+		if _, up := connected(target.ID); (up || target.ID == self) && healthy-1 < raftid.Quorum(voters-1) {
 			return unhealthyError(unhealthy)
 		}
 	}
@@ -77,6 +77,3 @@ func CheckJoin(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connecte
 func unhealthyError(members []raftid.StoreID) error {
 	return fmt.Errorf("%w: the new quorum depends on members %v, which are down or connected for less than %s", pdpb.RefusedUnhealthy, members, HealthInterval)
 }
-
-// Quorum is the smallest majority of voters.
-func Quorum(voters int) int { return voters/2 + 1 }

@@ -67,7 +67,7 @@ func (r *Descriptor) QuorumOf(counts func(raftid.StoreID) bool) bool {
 				counted++
 			}
 		}
-		if 2*counted <= voters {
+		if counted < raftid.Quorum(voters) {
 			return false
 		}
 	}

@@ -220,7 +220,7 @@ func (p *planner) countFills(g *pdpb.Descriptor) {
 	report := p.memory.reports[g.ID]
 	for _, peer := range g.Peers {
 		// A group without a quorum makes no progress, and must not use up the budget of the others.
-		if peer.Role == pdpb.Learner && p.alive[peer.Store] && !report.Peer(peer.Store).Copy && p.liveQuorum(g.Voters()) {
+		if peer.Role == pdpb.Learner && p.alive[peer.Store] && !report.Peer(peer.Store).Copy && g.QuorumOf(p.runs) {
 			p.filling[peer.Store] += p.copyWeight(g.ID)
 			p.trackFill(g, peer, report)
 			p.poll(g)
@@ -302,7 +302,7 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 	for _, store := range add {
 		switch {
 		case !g.HasRole(store, pdpb.Learner):
-		case !report.Peer(store).Copy && !p.liveQuorum(voters):
+		case !report.Peer(store).Copy && !g.QuorumOf(p.runs):
 			p.wait(g, 0, "the group has no quorum")
 		case !report.Peer(store).Copy:
 			p.waitForCopy(g, store, WaitCopying)

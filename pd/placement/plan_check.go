@@ -75,9 +75,9 @@ func (l *layout) checkGroupsOf(id raftid.StoreID) error {
 			continue
 		}
 		switch o := l.goal(g); {
-		case !l.liveQuorum(g.Voters()):
+		case !g.QuorumOf(l.runs):
 			return fmt.Errorf("%w: group %d has no quorum", pdpb.RefusedUnhealthy, g.ID)
-		case !l.liveQuorum(o.voters):
+		case !raftid.IsQuorum(o.voters, l.runs):
 			return fmt.Errorf("%w: group %d would lose its quorum", pdpb.RefusedUnhealthy, g.ID)
 		case l.alive[id] && len(o.voters) < o.want:
 			return fmt.Errorf("%w: no running member can take the replica of group %d", pdpb.RefusedUnhealthy, g.ID)

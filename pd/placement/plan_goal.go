@@ -272,15 +272,7 @@ func (l *layout) keeps(o *goal, store raftid.StoreID) bool {
 		m != nil && m.CanVote() && (len(o.voters) < o.want || l.hasSpares(m))
 }
 
-func (l *layout) liveQuorum(voters []raftid.StoreID) bool {
-	live := 0
-	for _, s := range voters {
-		if l.alive[s] {
-			live++
-		}
-	}
-	return live >= membership.Quorum(len(voters))
-}
+func (l *layout) runs(store raftid.StoreID) bool { return l.alive[store] }
 
 // without returns the stores of a that are not in b.
 func without(a, b []raftid.StoreID) (rest []raftid.StoreID) {

@@ -78,7 +78,7 @@ func (m *model) join(id raftid.StoreID, learner bool) {
 
 func (m *model) report(g *pdpb.Descriptor) []pdpb.GroupReport {
 	live := slices.DeleteFunc(g.Voters(), func(s raftid.StoreID) bool { return m.down[s] })
-	if len(live) < membership.Quorum(len(g.Voters())) {
+	if len(live) < raftid.Quorum(len(g.Voters())) {
 		return nil
 	}
 	if l := m.leaders[g.ID]; l == 0 || m.down[l] {

@@ -95,7 +95,7 @@ func checkReplaceable(l *layout, m *pdpb.Member, reports []pdpb.GroupReport) err
 		return deny("it is a learner; use braid store remove, and add another")
 	}
 	for g := range membership.Groups(l.dir) {
-		if slices.Contains(g.Voters(), m.ID) && !l.liveQuorum(g.Voters()) {
+		if slices.Contains(g.Voters(), m.ID) && !g.QuorumOf(l.runs) {
 			return deny("group %d has no quorum; start the other members that are down, or use braid recover if they are lost too", g.ID)
 		}
 	}

@@ -20,9 +20,9 @@ func (l *layout) checkResize(previous int) error {
 	for g := range membership.Groups(l.dir) {
 		switch o := l.goal(g); {
 		case membership.HasVoters(g, o.want):
-		case !l.liveQuorum(g.Voters()):
+		case !g.QuorumOf(l.runs):
 			return fmt.Errorf("%w: group %d has no quorum", pdpb.RefusedUnhealthy, g.ID)
-		case !l.liveQuorum(o.voters):
+		case !raftid.IsQuorum(o.voters, l.runs):
 			return fmt.Errorf("%w: group %d would lose its quorum", pdpb.RefusedUnhealthy, g.ID)
 		}
 	}

@@ -126,11 +126,7 @@ type regionState struct {
 func (r *regionState) sized() bool { return r.sizeEpoch >= r.spanEpoch }
 
 func (r *regionState) hasLiveQuorum() bool {
-	live := 0
-	for _, st := range r.voters {
-		live += boolToInt(st.alive)
-	}
-	return live >= membership.Quorum(len(r.voters))
+	return raftid.IsQuorum(r.voters, func(st *storeState) bool { return st.alive })
 }
 
 // measured reports whether a region's leader, size and load are known.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"braid/pd/membership"
+	"braid/raftstore/raftid"
 )
 
 // crowding returns how many of a region's voters, except one, are in a store's zone.
@@ -53,11 +54,7 @@ func markMinorZone(s *scheduler) {
 // majoritiesIn counts the regions that have a quorum in one zone.
 func majoritiesIn(regions []*regionState, zone string) (n int) {
 	for _, r := range regions {
-		inZone := 0
-		for _, st := range r.voters {
-			inZone += boolToInt(st.zoneName == zone)
-		}
-		n += boolToInt(inZone >= membership.Quorum(len(r.voters)))
+		n += boolToInt(raftid.IsQuorum(r.voters, func(st *storeState) bool { return st.zoneName == zone }))
 	}
 	return n
 }

@@ -37,7 +37,7 @@ func (w *world) majorZone() string {
 		major = "b"
 	}
 	for g := range membership.Groups(&w.dir) {
-		if n := w.votersIn(g, major); n < membership.Quorum(len(g.Voters())) || n == len(g.Voters()) {
+		if n := w.votersIn(g, major); n < raftid.Quorum(len(g.Voters())) || n == len(g.Voters()) {
 			w.t.Fatalf("%v has %d voters in zone %s", g, n, major)
 		}
 	}

@@ -44,13 +44,10 @@ func (r *Round) raftHasQuorum(d *pdpb.Descriptor, counts func(raftid.StoreID) bo
 // HasQuorum reports whether some stores form a quorum of c. A replica that d no longer lists does not count.
 func HasQuorum(c pdpb.RaftConfig, d *pdpb.Descriptor, counts func(raftid.StoreID) bool) bool {
 	majority := func(voters []uint64) bool {
-		counted := 0
-		for _, id := range voters {
-			if store, ok := d.StoreOf(raftid.ReplicaID(id)); ok && counts(store) {
-				counted++
-			}
-		}
-		return 2*counted > len(voters)
+		return raftid.IsQuorum(voters, func(id uint64) bool {
+			store, ok := d.StoreOf(raftid.ReplicaID(id))
+			return ok && counts(store)
+		})
 	}
 	return majority(c.Voters) && (len(c.Outgoing) == 0 || majority(c.Outgoing))
 }

@@ -1,4 +1,4 @@
-// Package raftid holds the identifiers that cross package borders. It is a leaf: it imports
+// Package raftid holds the identifiers that cross package borders, and the size of a quorum. It is a leaf: it imports
 // nothing, and every package may import it.
 package raftid
 

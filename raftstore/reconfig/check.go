@@ -45,7 +45,7 @@ func check(c pdpb.PeerChange, old, next *pdpb.Descriptor, r *pdpb.GroupReport, m
 				copies++
 			}
 		}
-		if copies <= len(voters)/2 {
+		if copies < raftid.Quorum(len(voters)) {
 			return fmt.Errorf("%w: %d of %d voters", ErrNoQuorum, copies, len(voters))
 		}
 	}

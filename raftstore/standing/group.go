@@ -32,7 +32,7 @@ func (vs Voters) quorum(match func(Voter) bool) bool {
 				matching++
 			}
 		}
-		return all == 0 || 2*matching > all
+		return all == 0 || matching >= raftid.Quorum(all)
 	}
 	return majority(func(v Voter) bool { return v.Incoming }) && majority(func(v Voter) bool { return v.Outgoing })
 }

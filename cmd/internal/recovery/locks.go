@@ -3,7 +3,6 @@ package recovery
 import (
 	"slices"
 
-	"braid/pd/membership"
 	"braid/raftstore/raftid"
 )
 
@@ -17,7 +16,7 @@ func (r *Recovery) losesNothing(p *Plan) bool {
 		return false
 	}
 	voters := r.directory.Cluster.PD.Voters()
-	quorum := membership.Quorum(len(voters))
+	quorum := raftid.Quorum(len(voters))
 	lost := slices.DeleteFunc(voters, func(id raftid.StoreID) bool {
 		return slices.ContainsFunc(r.survivors, func(s *survivor) bool { return s.identity.StoreID == id })
 	})

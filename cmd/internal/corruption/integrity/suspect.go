@@ -137,17 +137,16 @@ func (c *Checker) awaitTurn(ctx context.Context) {
 // takeTurn fails if another store is being repaired, or if a group needs store because another voter is down.
 func (c *Checker) takeTurn(ctx context.Context, store raftid.StoreID) error {
 	groups := append([]pdpb.Descriptor{c.cfg.Peers.Table().PD}, c.cfg.Order.Regions()...)
-	if id, needed := neededBy(groups, store, c.countUp); needed {
+	if id, needed := neededBy(groups, store, c.cfg.Peers.Alive); needed {
 		return fmt.Errorf("a restart would cost group %d its quorum", id)
 	}
 	return c.turns.take(ctx, store)
 }
 
 // neededBy returns a group that would lose its quorum with store, and would not if its other voters were up.
-func neededBy(groups []pdpb.Descriptor, store raftid.StoreID, countUp func([]raftid.StoreID) int) (raftid.GroupID, bool) {
+func neededBy(groups []pdpb.Descriptor, store raftid.StoreID, runs func(raftid.StoreID) bool) (raftid.GroupID, bool) {
 	for i := range groups {
-		voters := groups[i].Voters()
-		if up := countUp(voters); up < len(voters) && up == len(voters)/2+1 && slices.Contains(voters, store) {
+		if slices.Contains(groups[i].Indispensable(runs), store) {
 			return groups[i].ID, true
 		}
 	}

@@ -1,7 +1,6 @@
 package integrity
 
 import (
-	"slices"
 	"testing"
 	"time"
 
@@ -50,11 +49,21 @@ func TestRestartWaitsOnlyForQuorumsThatItWouldBreak(t *testing.T) {
 		"a a a": false, "a a a a -": false, "a a": false, "a": false, "a - -": false, "+a a a -": false,
 	} {
 		d, up := responses(words)
-		countUp := func(stores []raftid.StoreID) int {
-			return len(slices.DeleteFunc(slices.Clone(stores), func(s raftid.StoreID) bool { return up[s] == nil }))
-		}
-		if _, needed := neededBy([]pdpb.Descriptor{*d}, 1, countUp); needed != want {
+		if _, needed := neededBy([]pdpb.Descriptor{*d}, 1, func(s raftid.StoreID) bool { return up[s] != nil }); needed != want {
 			t.Errorf("%s: needed=%t", words, needed)
+		}
+	}
+}
+
+// {1,2,3} is changing to {1,2,4}.
+func TestRestartConsidersBothHalvesOfAChange(t *testing.T) {
+	joint := pdpb.Descriptor{Peers: []pdpb.Peer{{Store: 1}, {Store: 2}, {Store: 3, Role: pdpb.Demoting}, {Store: 4, Role: pdpb.Incoming}}}
+	for _, tc := range []struct {
+		down, restarts raftid.StoreID
+		needed         bool
+	}{{3, 1, true}, {4, 1, true}, {2, 3, true}, {3, 4, false}, {0, 1, false}} {
+		if _, needed := neededBy([]pdpb.Descriptor{joint}, tc.restarts, func(s raftid.StoreID) bool { return s != tc.down }); needed != tc.needed {
+			t.Errorf("%+v: needed=%t", tc, needed)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func judge(d *pdpb.Descriptor, got digests, keep raftid.StoreID) verdict {
 		if r.Trust >= needed {
 			witnesses[hash]++
 		}
-		if votes[hash] > len(voters)/2 {
+		if votes[hash] >= raftid.Quorum(len(voters)) {
 			v.majority, winner = true, hash
 		}
 	}

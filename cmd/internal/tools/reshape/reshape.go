@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"braid/cmd/internal/server/admin/adminpb"
+	"braid/raftstore/raftid"
 )
 
 // StateUnstarted is the state of a member that was added and has never run.
@@ -49,7 +50,7 @@ func checkQuorum(pd *adminpb.PDStatusResponse) error {
 			alive++
 		}
 	}
-	if voters > 0 && 2*alive <= voters {
+	if voters > 0 && alive < raftid.Quorum(voters) {
 		return fmt.Errorf("the cluster has no quorum: the endpoint reaches %d of the placement group's %d voters; "+
 			"start the other members that are down, or use braid recover if they are lost", alive, voters)
 	}

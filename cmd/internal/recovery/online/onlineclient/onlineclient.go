@@ -19,7 +19,7 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/recovery/online/onlinepb"
 	"braid/cmd/internal/server/admin/adminpb"
-	"braid/pd/membership"
+	"braid/raftstore/raftid"
 )
 
 const (
@@ -78,7 +78,7 @@ func (r *Recovery) CheckQuorum(pd *adminpb.PDStatusResponse) (lacks string, err 
 			up++
 		}
 	}
-	switch quorum := membership.Quorum(voters); {
+	switch quorum := raftid.Quorum(voters); {
 	case voters == 0 || up >= quorum:
 		return "", nil
 	case left < quorum:

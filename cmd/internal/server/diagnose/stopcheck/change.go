@@ -72,7 +72,7 @@ func (ch *change) keepsQuorum(counts func(uint64) bool) bool {
 	present, optional := len(ch.staying)+len(ch.leaving), slices.Concat(ch.leaving, ch.joining)
 	for size := min(present, ch.want); size <= min(max(present, ch.want), present+len(ch.joining)); size++ {
 		absent := missing(ch.staying) + min(missing(optional), size-len(ch.staying))
-		if 2*absent >= size {
+		if size-absent < raftid.Quorum(size) {
 			return false
 		}
 	}

@@ -128,7 +128,7 @@ func remedy(members []Member, voters int) Remedy {
 
 // capacity returns how many of a group's voters some members can safely take, and in how many zones they are.
 func capacity(members []Member, voters int, usable func(Member) bool) (places, zones int) {
-	perZoneMax, taken := (voters-1)/2, map[string]int{}
+	perZoneMax, taken := voters-raftid.Quorum(voters), map[string]int{}
 	for _, m := range members {
 		if !usable(m) {
 			continue

@@ -95,7 +95,7 @@ func (u *Upgrade) Progress() (waiting, quorum int) {
 			waiting++
 		}
 	}
-	return waiting, len(u.voters)/2 + 1
+	return waiting, raftid.Quorum(len(u.voters))
 }
 
 func oldLevelError(name string, level pdpb.Level) error {
