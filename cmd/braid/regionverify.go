@@ -19,8 +19,8 @@ func regionVerifyCommand(f *clientFlags) *cobra.Command {
 	var keep string
 	cmd := &cobra.Command{Use: "verify [PREFIX]", Short: "compare the replicas of the regions that hold a prefix, or of all", Args: cobra.MaximumNArgs(1),
 		Long: `Compare the replicas of each region that holds keys with the prefix, one whole region after another. A replica that
-is found to be wrong is rebuilt, as after a background comparison. Progress goes to stderr. --command-timeout is how
-long the node may be silent.
+is found to be wrong is rebuilt, as after a background comparison. The running members' copies of the users, roles and
+directory are compared too. Progress goes to stderr. --command-timeout is how long the node may be silent.
 
 Exit status: 0 all replicas match, 1 some could not be compared, 2 usage error, 3 replicas differ.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -30,7 +30,7 @@ Exit status: 0 all replicas match, 1 some could not be compared, 2 usage error, 
 			}
 			report := verifyclient.NewReport(prefix)
 			err = verifyRegions(cmd, f, report, keep)
-			if err != nil && len(report.Regions) == 0 && !errors.Is(err, errVerifyInterrupted) {
+			if err != nil && len(report.Regions) == 0 && !report.Differs() && !errors.Is(err, errVerifyInterrupted) {
 				return err
 			}
 			if f.output == "json" {
@@ -39,10 +39,10 @@ Exit status: 0 all replicas match, 1 some could not be compared, 2 usage error, 
 				fmt.Fprint(cmd.OutOrStdout(), report.Text())
 			}
 			switch {
-			case report.Different > 0 && err != nil:
+			case report.Differs() && err != nil:
 				fmt.Fprintln(cmd.ErrOrStderr(), "braid:", err)
 				return exitDamaged
-			case report.Different > 0:
+			case report.Differs():
 				return exitDamaged
 			case report.Incomplete > 0 && err == nil:
 				return errors.New("some replicas could not be compared")

@@ -80,13 +80,14 @@ const (
 	DiskStatus = 130 // sizes, and whether the disk is slow
 )
 
-// Health and corruption checks (136 to 140).
+// Health and corruption checks (136 to 141).
 const (
 	HealthNotice = 136 // the sender's replicas that have problems
 	Digest       = 137 // hash a replica
 	Suspect      = 138 // the receiver's replica differs from the majority
 	Compared     = 139 // the outcome of a comparison; release 0.8 refuses it
 	RepairTurn   = 140 // one store restarts for a repair at a time; likewise
+	PDDigest     = 141 // hash the receiver's copies of PD's state; release 0.9 refuses it
 )
 
 // Administration (151 to 160).

@@ -35,7 +35,7 @@ const (
 // Run makes the comparisons that nobody has asked for, until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){c.runPeriodic, c.runFollowUps, c.runAfterCompactions, c.runSuspects, c.runFlushes} {
+	for _, run := range []func(context.Context){c.runPeriodic, c.runFollowUps, c.runAfterCompactions, c.runSuspects, c.runFlushes, c.runPDChecks} {
 		wg.Go(func() { run(ctx) })
 	}
 	wg.Wait()
@@ -197,8 +197,11 @@ type Difference struct {
 	Evidence string
 }
 
-// Differences returns those of the local replicas, in key order.
+// Differences returns one in PD's state that this store has found, and those of the local replicas in key order.
 func (c *Checker) Differences() (found []Difference) {
+	if evidence := c.pd.finding(); evidence != "" {
+		found = append(found, Difference{c.cfg.Peers.Table().PD.ID, evidence})
+	}
 	for _, r := range c.cfg.Host.All() {
 		if s := c.cfg.Ledger.status(r.Descriptor().Span); s.difference != "" {
 			found = append(found, Difference{r.ID(), s.difference})
@@ -209,7 +212,7 @@ func (c *Checker) Differences() (found []Difference) {
 
 func (c *Checker) registerGauges() {
 	c.cfg.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "braid_regions_differing", Help: "Regions with a local replica whose replicas were found to differ, and have not all agreed since.",
+		Name: "braid_regions_differing", Help: "Regions with a local replica whose replicas were found to differ, and have not all agreed since. PD counts as one.",
 	}, func() float64 { return float64(len(c.Differences())) }))
 	c.cfg.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "braid_comparison_age_seconds", Help: "The longest time for which a local replica has not been compared with its peers.",

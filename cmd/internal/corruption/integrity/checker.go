@@ -20,6 +20,8 @@ import (
 	"braid/cmd/internal/corruption/integrity/integritypb"
 	"braid/cmd/internal/server/peercall"
 	"braid/mvcc/engine"
+	"braid/pd"
+	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
@@ -53,6 +55,9 @@ type Order interface {
 	ReadPoint(context.Context) (pdpb.ReadPoint, error)
 	Mark() pdpb.Mark
 	Regions() []pdpb.Descriptor
+	Directory() *order.Directory
+	Leader() (raftid.StoreID, uint64)
+	PDReplica() *pd.Replica
 }
 
 // Config connects a Checker to its store.
@@ -88,6 +93,7 @@ type Checker struct {
 	hashing    regionSet // the local replicas that a comparison is reading
 	turns      turns
 	departures departures
+	pd         pdState
 	releasing  atomic.Bool // the local replicas may be dropped, so they prove nothing
 
 	matched, partial, mismatched, skipped prometheus.Counter
@@ -105,7 +111,9 @@ func New(cfg Config) *Checker {
 		mismatched: checks.WithLabelValues("mismatch"), skipped: checks.WithLabelValues("skipped"),
 	}
 	c.turns = turns{peers: cfg.Peers, hold: turnHoldPauses * cfg.RetryPause, rebuilding: cfg.Rebuilding}
+	c.pd = pdState{peers: cfg.Peers, copies: c.localPDCopies, nameOf: c.nameOf, logger: cfg.Logger}
 	c.registerGauges()
+	pdDigestCall.Handle(cfg.Peers, c.pd.serve)
 	digestCall.Handle(cfg.Peers, c.digest)
 	turnCall.Handle(cfg.Peers, c.turns.serve)
 	outcomeCall.Handle(cfg.Peers, c.record)

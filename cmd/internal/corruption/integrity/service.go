@@ -100,6 +100,11 @@ func (s *service) walk(ctx context.Context, rest mvcc.Span, keep raftid.StoreID,
 			s.checker.notify(s.checker.cfg.Peers.Tasks.Context(), &repairs[i])
 		}
 	}()
+	select {
+	case results <- &integritypb.VerifyResponse{Pd: s.checker.pd.compare(ctx)}:
+	case <-ctx.Done():
+		return status.FromContextError(ctx.Err()).Err()
+	}
 	for !rest.Empty() {
 		x, left, err := s.compareFirst(ctx, rest, keep)
 		if err != nil {

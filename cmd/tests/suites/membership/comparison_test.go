@@ -31,22 +31,28 @@ var rightValue = func() string {
 	return string(value)
 }()
 
-// falsify changes the value in a member's files. It adds CRC-32C's polynomial, so their checksums stay valid.
+// falsify changes the value in a member's files.
 func (c *cluster) falsify(n *proc.Node) {
 	c.T.Helper()
 	c.awaitValue(n, true)
+	c.falsifyFiles(n, "state/0*", rightValue[4000:4032])
+	c.awaitValue(n, false)
+}
+
+// falsifyFiles restarts a member with a text changed. It adds CRC-32C's polynomial, so the checksums stay valid.
+func (c *cluster) falsifyFiles(n *proc.Node, pattern, text string) {
+	c.T.Helper()
 	c.StopNodes(n)
-	for _, file := range tc.Value(filepath.Glob(filepath.Join(n.DataDir(), "state", "0*")))(c.T) {
-		data := tc.Value(os.ReadFile(file))(c.T)
-		if at := bytes.Index(data, []byte(rightValue[4000:4032])); at >= 0 {
-			for i, b := range []byte{0xf1, 0x76, 0xec, 0x05, 0x01} {
-				data[at+i] ^= b
-			}
-			tc.Must(c.T, os.WriteFile(file, data, 0o600))
+	wrong := []byte(text)
+	for i, b := range []byte{0xf1, 0x76, 0xec, 0x05, 0x01} {
+		wrong[i] ^= b
+	}
+	for _, file := range tc.Value(filepath.Glob(filepath.Join(n.DataDir(), pattern)))(c.T) {
+		if data := tc.Value(os.ReadFile(file))(c.T); bytes.Contains(data, []byte(text)) {
+			tc.Must(c.T, os.WriteFile(file, bytes.ReplaceAll(data, []byte(text), wrong), 0o600))
 		}
 	}
 	c.start(n)
-	c.awaitValue(n, false)
 }
 
 func (c *cluster) awaitValue(n *proc.Node, right bool) {

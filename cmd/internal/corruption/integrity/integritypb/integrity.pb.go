@@ -122,7 +122,7 @@ func (x RegionResult_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RegionResult_Result.Descriptor instead.
 func (RegionResult_Result) EnumDescriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{10, 0}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{12, 0}
 }
 
 type DigestRequest struct {
@@ -306,6 +306,119 @@ func (x *DigestResponse) GetStamp() uint64 {
 	return 0
 }
 
+// PDDigest has the hashes of one copy of PD's state, each with the position at which it last changed.
+type PDDigest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Fence         uint64                 `protobuf:"varint,1,opt,name=fence,proto3" json:"fence,omitempty"`
+	Settings      []byte                 `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Directory     []byte                 `protobuf:"bytes,4,opt,name=directory,proto3" json:"directory,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PDDigest) Reset() {
+	*x = PDDigest{}
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PDDigest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PDDigest) ProtoMessage() {}
+
+func (x *PDDigest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PDDigest.ProtoReflect.Descriptor instead.
+func (*PDDigest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PDDigest) GetFence() uint64 {
+	if x != nil {
+		return x.Fence
+	}
+	return 0
+}
+
+func (x *PDDigest) GetSettings() []byte {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *PDDigest) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *PDDigest) GetDirectory() []byte {
+	if x != nil {
+		return x.Directory
+	}
+	return nil
+}
+
+type PDDigestResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Copies        []*PDDigest            `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PDDigestResponse) Reset() {
+	*x = PDDigestResponse{}
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PDDigestResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PDDigestResponse) ProtoMessage() {}
+
+func (x *PDDigestResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PDDigestResponse.ProtoReflect.Descriptor instead.
+func (*PDDigestResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PDDigestResponse) GetCopies() []*PDDigest {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
 // Asks a store to compare its replica with the others.
 type SuspectRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -317,7 +430,7 @@ type SuspectRequest struct {
 
 func (x *SuspectRequest) Reset() {
 	*x = SuspectRequest{}
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[2]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -329,7 +442,7 @@ func (x *SuspectRequest) String() string {
 func (*SuspectRequest) ProtoMessage() {}
 
 func (x *SuspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[2]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -342,7 +455,7 @@ func (x *SuspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectRequest.ProtoReflect.Descriptor instead.
 func (*SuspectRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{2}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SuspectRequest) GetRegion() uint64 {
@@ -374,7 +487,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[3]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -386,7 +499,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[3]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -399,7 +512,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{3}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Outcome) GetStartKey() []byte {
@@ -454,7 +567,7 @@ type TurnRequest struct {
 
 func (x *TurnRequest) Reset() {
 	*x = TurnRequest{}
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[4]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -466,7 +579,7 @@ func (x *TurnRequest) String() string {
 func (*TurnRequest) ProtoMessage() {}
 
 func (x *TurnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[4]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -479,7 +592,7 @@ func (x *TurnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TurnRequest.ProtoReflect.Descriptor instead.
 func (*TurnRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{4}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TurnRequest) GetStore() uint64 {
@@ -498,7 +611,7 @@ type TurnResponse struct {
 
 func (x *TurnResponse) Reset() {
 	*x = TurnResponse{}
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[5]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +623,7 @@ func (x *TurnResponse) String() string {
 func (*TurnResponse) ProtoMessage() {}
 
 func (x *TurnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[5]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,7 +636,7 @@ func (x *TurnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TurnResponse.ProtoReflect.Descriptor instead.
 func (*TurnResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{5}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TurnResponse) GetHolder() uint64 {
@@ -544,7 +657,7 @@ type LedgerHeader struct {
 
 func (x *LedgerHeader) Reset() {
 	*x = LedgerHeader{}
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[6]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -556,7 +669,7 @@ func (x *LedgerHeader) String() string {
 func (*LedgerHeader) ProtoMessage() {}
 
 func (x *LedgerHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[6]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -569,7 +682,7 @@ func (x *LedgerHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerHeader.ProtoReflect.Descriptor instead.
 func (*LedgerHeader) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LedgerHeader) GetStarts() uint64 {
@@ -599,7 +712,7 @@ type LedgerRange struct {
 
 func (x *LedgerRange) Reset() {
 	*x = LedgerRange{}
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[7]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +724,7 @@ func (x *LedgerRange) String() string {
 func (*LedgerRange) ProtoMessage() {}
 
 func (x *LedgerRange) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[7]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +737,7 @@ func (x *LedgerRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerRange.ProtoReflect.Descriptor instead.
 func (*LedgerRange) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LedgerRange) GetStartKey() []byte {
@@ -667,7 +780,7 @@ type VerifyRequest struct {
 
 func (x *VerifyRequest) Reset() {
 	*x = VerifyRequest{}
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[8]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -679,7 +792,7 @@ func (x *VerifyRequest) String() string {
 func (*VerifyRequest) ProtoMessage() {}
 
 func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[8]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -692,7 +805,7 @@ func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *VerifyRequest) GetStartKey() []byte {
@@ -721,13 +834,14 @@ type VerifyResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Region        *RegionResult          `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
 	RegionsLeft   uint64                 `protobuf:"varint,2,opt,name=regions_left,json=regionsLeft,proto3" json:"regions_left,omitempty"`
+	Pd            *RegionResult          `protobuf:"bytes,3,opt,name=pd,proto3" json:"pd,omitempty"` // the comparison of PD's state, in a response of its own; release 0.9 sends none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VerifyResponse) Reset() {
 	*x = VerifyResponse{}
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[9]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -739,7 +853,7 @@ func (x *VerifyResponse) String() string {
 func (*VerifyResponse) ProtoMessage() {}
 
 func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[9]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -752,7 +866,7 @@ func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyResponse.ProtoReflect.Descriptor instead.
 func (*VerifyResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{9}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VerifyResponse) GetRegion() *RegionResult {
@@ -767,6 +881,13 @@ func (x *VerifyResponse) GetRegionsLeft() uint64 {
 		return x.RegionsLeft
 	}
 	return 0
+}
+
+func (x *VerifyResponse) GetPd() *RegionResult {
+	if x != nil {
+		return x.Pd
+	}
+	return nil
 }
 
 type RegionResult struct {
@@ -785,7 +906,7 @@ type RegionResult struct {
 
 func (x *RegionResult) Reset() {
 	*x = RegionResult{}
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[10]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -797,7 +918,7 @@ func (x *RegionResult) String() string {
 func (*RegionResult) ProtoMessage() {}
 
 func (x *RegionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[10]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -810,7 +931,7 @@ func (x *RegionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegionResult.ProtoReflect.Descriptor instead.
 func (*RegionResult) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{10}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RegionResult) GetId() uint64 {
@@ -882,7 +1003,7 @@ type ReplicaResult struct {
 
 func (x *ReplicaResult) Reset() {
 	*x = ReplicaResult{}
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[11]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -894,7 +1015,7 @@ func (x *ReplicaResult) String() string {
 func (*ReplicaResult) ProtoMessage() {}
 
 func (x *ReplicaResult) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[11]
+	mi := &file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -907,7 +1028,7 @@ func (x *ReplicaResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaResult.ProtoReflect.Descriptor instead.
 func (*ReplicaResult) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReplicaResult) GetStore() uint64 {
@@ -966,7 +1087,14 @@ const file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDesc
 	"last_index\x18\x05 \x01(\x04R\tlastIndex\x12/\n" +
 	"\x05trust\x18\x06 \x01(\x0e2\x19.braid.integrity.v1.TrustR\x05trust\x12\x14\n" +
 	"\x05stamp\x18\a \x01(\x04R\x05stampB\x10\n" +
-	"\x0e_applied_index\"<\n" +
+	"\x0e_applied_index\"t\n" +
+	"\bPDDigest\x12\x14\n" +
+	"\x05fence\x18\x01 \x01(\x04R\x05fence\x12\x1a\n" +
+	"\bsettings\x18\x02 \x01(\fR\bsettings\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x1c\n" +
+	"\tdirectory\x18\x04 \x01(\fR\tdirectory\"H\n" +
+	"\x10PDDigestResponse\x124\n" +
+	"\x06copies\x18\x01 \x03(\v2\x1c.braid.integrity.v1.PDDigestR\x06copies\"<\n" +
 	"\x0eSuspectRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\x04R\x04keep\"\xc4\x01\n" +
@@ -996,10 +1124,11 @@ const file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDesc
 	"\rVerifyRequest\x12\x1b\n" +
 	"\tstart_key\x18\x01 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x02 \x01(\fR\x06endKey\x12\x12\n" +
-	"\x04keep\x18\x03 \x01(\tR\x04keep\"m\n" +
+	"\x04keep\x18\x03 \x01(\tR\x04keep\"\x9f\x01\n" +
 	"\x0eVerifyResponse\x128\n" +
 	"\x06region\x18\x01 \x01(\v2 .braid.integrity.v1.RegionResultR\x06region\x12!\n" +
-	"\fregions_left\x18\x02 \x01(\x04R\vregionsLeft\"\xe5\x02\n" +
+	"\fregions_left\x18\x02 \x01(\x04R\vregionsLeft\x120\n" +
+	"\x02pd\x18\x03 \x01(\v2 .braid.integrity.v1.RegionResultR\x02pd\"\xe5\x02\n" +
 	"\fRegionResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
@@ -1042,37 +1171,41 @@ func file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDescG
 }
 
 var file_cmd_internal_corruption_integrity_integritypb_integrity_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_cmd_internal_corruption_integrity_integritypb_integrity_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_cmd_internal_corruption_integrity_integritypb_integrity_proto_goTypes = []any{
 	(Trust)(0),               // 0: braid.integrity.v1.Trust
 	(RegionResult_Result)(0), // 1: braid.integrity.v1.RegionResult.Result
 	(*DigestRequest)(nil),    // 2: braid.integrity.v1.DigestRequest
 	(*DigestResponse)(nil),   // 3: braid.integrity.v1.DigestResponse
-	(*SuspectRequest)(nil),   // 4: braid.integrity.v1.SuspectRequest
-	(*Outcome)(nil),          // 5: braid.integrity.v1.Outcome
-	(*TurnRequest)(nil),      // 6: braid.integrity.v1.TurnRequest
-	(*TurnResponse)(nil),     // 7: braid.integrity.v1.TurnResponse
-	(*LedgerHeader)(nil),     // 8: braid.integrity.v1.LedgerHeader
-	(*LedgerRange)(nil),      // 9: braid.integrity.v1.LedgerRange
-	(*VerifyRequest)(nil),    // 10: braid.integrity.v1.VerifyRequest
-	(*VerifyResponse)(nil),   // 11: braid.integrity.v1.VerifyResponse
-	(*RegionResult)(nil),     // 12: braid.integrity.v1.RegionResult
-	(*ReplicaResult)(nil),    // 13: braid.integrity.v1.ReplicaResult
+	(*PDDigest)(nil),         // 4: braid.integrity.v1.PDDigest
+	(*PDDigestResponse)(nil), // 5: braid.integrity.v1.PDDigestResponse
+	(*SuspectRequest)(nil),   // 6: braid.integrity.v1.SuspectRequest
+	(*Outcome)(nil),          // 7: braid.integrity.v1.Outcome
+	(*TurnRequest)(nil),      // 8: braid.integrity.v1.TurnRequest
+	(*TurnResponse)(nil),     // 9: braid.integrity.v1.TurnResponse
+	(*LedgerHeader)(nil),     // 10: braid.integrity.v1.LedgerHeader
+	(*LedgerRange)(nil),      // 11: braid.integrity.v1.LedgerRange
+	(*VerifyRequest)(nil),    // 12: braid.integrity.v1.VerifyRequest
+	(*VerifyResponse)(nil),   // 13: braid.integrity.v1.VerifyResponse
+	(*RegionResult)(nil),     // 14: braid.integrity.v1.RegionResult
+	(*ReplicaResult)(nil),    // 15: braid.integrity.v1.ReplicaResult
 }
 var file_cmd_internal_corruption_integrity_integritypb_integrity_proto_depIdxs = []int32{
 	0,  // 0: braid.integrity.v1.DigestResponse.trust:type_name -> braid.integrity.v1.Trust
-	0,  // 1: braid.integrity.v1.Outcome.trust:type_name -> braid.integrity.v1.Trust
-	0,  // 2: braid.integrity.v1.LedgerRange.trust:type_name -> braid.integrity.v1.Trust
-	12, // 3: braid.integrity.v1.VerifyResponse.region:type_name -> braid.integrity.v1.RegionResult
-	1,  // 4: braid.integrity.v1.RegionResult.result:type_name -> braid.integrity.v1.RegionResult.Result
-	13, // 5: braid.integrity.v1.RegionResult.replicas:type_name -> braid.integrity.v1.ReplicaResult
-	10, // 6: braid.integrity.v1.Integrity.Verify:input_type -> braid.integrity.v1.VerifyRequest
-	11, // 7: braid.integrity.v1.Integrity.Verify:output_type -> braid.integrity.v1.VerifyResponse
-	7,  // [7:8] is the sub-list for method output_type
-	6,  // [6:7] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	4,  // 1: braid.integrity.v1.PDDigestResponse.copies:type_name -> braid.integrity.v1.PDDigest
+	0,  // 2: braid.integrity.v1.Outcome.trust:type_name -> braid.integrity.v1.Trust
+	0,  // 3: braid.integrity.v1.LedgerRange.trust:type_name -> braid.integrity.v1.Trust
+	14, // 4: braid.integrity.v1.VerifyResponse.region:type_name -> braid.integrity.v1.RegionResult
+	14, // 5: braid.integrity.v1.VerifyResponse.pd:type_name -> braid.integrity.v1.RegionResult
+	1,  // 6: braid.integrity.v1.RegionResult.result:type_name -> braid.integrity.v1.RegionResult.Result
+	15, // 7: braid.integrity.v1.RegionResult.replicas:type_name -> braid.integrity.v1.ReplicaResult
+	12, // 8: braid.integrity.v1.Integrity.Verify:input_type -> braid.integrity.v1.VerifyRequest
+	13, // 9: braid.integrity.v1.Integrity.Verify:output_type -> braid.integrity.v1.VerifyResponse
+	9,  // [9:10] is the sub-list for method output_type
+	8,  // [8:9] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_corruption_integrity_integritypb_integrity_proto_init() }
@@ -1087,7 +1220,7 @@ func file_cmd_internal_corruption_integrity_integritypb_integrity_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDesc), len(file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

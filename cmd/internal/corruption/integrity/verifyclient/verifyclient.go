@@ -24,6 +24,8 @@ type Report struct {
 	Matching   int      `json:"matching"`
 	Different  int      `json:"different"`
 	Incomplete int      `json:"incomplete"`
+	// PD is the comparison of PD's state, which the counts leave out. It is nil if the node runs release 0.9.
+	PD *Region `json:"pd,omitempty"`
 	// Rest is nil once every region has a result.
 	Rest *Span `json:"notReached,omitempty"`
 }
@@ -86,6 +88,9 @@ func (r *Report) Continue(ctx context.Context, conn grpc.ClientConnInterface, o 
 		var resp *integritypb.VerifyResponse
 		resp, err = stream.Recv()
 		watchdog.Reset(o.Silence)
+		if resp.GetPd() != nil {
+			r.PD = new(regionOf(resp.Pd))
+		}
 		if resp.GetRegion() != nil {
 			r.add(resp.Region)
 			total = int64(len(r.Regions)) + int64(resp.RegionsLeft)
@@ -103,7 +108,10 @@ func (r *Report) Continue(ctx context.Context, conn grpc.ClientConnInterface, o 
 	return err
 }
 
-func (r *Report) add(in *integritypb.RegionResult) {
+// Differs reports whether any copies differ.
+func (r *Report) Differs() bool { return r.Different > 0 || r.PD != nil && r.PD.Result == "different" }
+
+func regionOf(in *integritypb.RegionResult) Region {
 	region := Region{
 		ID: in.Id, Span: Span{in.StartKey, in.EndKey}, Result: strings.ToLower(in.Result.String()), Detail: in.Detail,
 		Revision: in.Revision, LeasesCompared: in.LeasesCompared,
@@ -111,7 +119,11 @@ func (r *Report) add(in *integritypb.RegionResult) {
 	for _, p := range in.Replicas {
 		region.Replicas = append(region.Replicas, Replica{p.Store, fmt.Sprintf("%x", p.Store), p.Name, p.Hash, p.Error, p.Outlier})
 	}
-	r.Regions = append(r.Regions, region)
+	return region
+}
+
+func (r *Report) add(in *integritypb.RegionResult) {
+	r.Regions = append(r.Regions, regionOf(in))
 	switch in.Result {
 	case integritypb.RegionResult_MATCH:
 		r.Matching++
@@ -130,6 +142,16 @@ func (r *Report) add(in *integritypb.RegionResult) {
 // Text names everything that did not match, and sums up.
 func (r *Report) Text() string {
 	var b strings.Builder
+	if r.PD != nil {
+		if r.PD.Detail != "" {
+			fmt.Fprintf(&b, "DIFFERENT: %s\n", r.PD.Detail)
+		}
+		for _, p := range r.PD.Replicas {
+			if p.Error != "" {
+				fmt.Fprintf(&b, "PD's state was not compared on %s: %s\n", p.Name, p.Error)
+			}
+		}
+	}
 	sole := 0
 	for _, region := range r.Regions {
 		if region.Result == "match" {
