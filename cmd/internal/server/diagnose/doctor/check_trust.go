@@ -17,7 +17,7 @@ func unusableTLSFiles(m *doctorpb.Member) *Finding {
 	}
 	f := &Finding{
 		Code: "certificate-file", Severity: Warning, Area: Raft, Summary: "a TLS file of " + name(m) + " is unusable, and would stop its next start",
-		Next: []Step{{"On " + name(m) + ", correct the file before any restart. This finding ends once the node can load it.", "braid doctor"}},
+		Next: []Step{{"On " + name(m) + ", correct the file before any restart. A certificate and its key must show the same public key.", "openssl x509 -noout -subject -pubkey -in CERT_FILE; openssl pkey -pubout -in KEY_FILE"}},
 	}
 	for _, file := range files {
 		effect := "new connections use the previous content"
@@ -121,7 +121,7 @@ func (c *Cluster) untrustedMembers() []Finding {
 			f.Evidence = append(f.Evidence, "its --peer-trusted-ca-file lacks the issuers of "+strings.Join(holders, ", "))
 		}
 		f.Evidence = append(f.Evidence, "open connections continue, but new ones fail, so a restart of either side can cut "+name(m)+" off")
-		f.Next = []Step{{"Restart no member yet. Add the missing CA to those files, or replace the certificate, until this finding ends.", "braid doctor"}}
+		f.Next = []Step{{"Restart no member yet. Add the missing CA to those files, or replace the certificate, until this finding ends.", "openssl verify -CAfile CA_FILE -untrusted CERT_FILE CERT_FILE"}}
 		return f
 	})
 }

@@ -44,7 +44,7 @@ func Check(s *doctorpb.Survey, stop []uint64, mutants Mutants) Verdict {
 	v := Verdict{Members: []string{}, Down: []string{}, Groups: []Group{}, Unknown: c.unknown()}
 	for _, m := range s.Members {
 		if c.named[m.Id] {
-			v.Members = append(v.Members, c.Name(m.Id))
+			v.Members, v.Warnings = append(v.Members, c.Name(m.Id)), append(v.Warnings, c.restartRisks(m)...)
 		}
 		if m.Report == nil {
 			v.Down = append(v.Down, c.Name(m.Id))
@@ -85,6 +85,16 @@ func newCheck(s *doctorpb.Survey, stop []uint64, mutants Mutants) *check {
 		}
 	}
 	return c
+}
+
+func (c *check) restartRisks(m *doctorpb.Member) (risks []string) {
+	for _, file := range m.Report.GetUnusableTlsFiles() {
+		risks = append(risks, fmt.Sprintf("%s would not start again: %s", c.Name(m.Id), doctor.Printable(file.Error)))
+	}
+	if c.untrusted[m.Id] {
+		risks = append(risks, c.Name(m.Id)+" could not connect to all peers again; braid doctor names the missing CA")
+	}
+	return risks
 }
 
 func (c *check) groups() []*doctorpb.Group {

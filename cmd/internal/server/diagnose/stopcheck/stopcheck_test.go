@@ -215,3 +215,13 @@ func TestResolve(t *testing.T) {
 		}
 	}
 }
+
+func TestWarnsOfAMemberThatWouldNotStart(t *testing.T) {
+	w := newWorld()
+	w.report(1).UnusableTlsFiles = []*doctorpb.UnusableFile{{Error: "no key"}}
+	for stop, want := range map[uint64]string{1: "ok to stop m1\nwarning: m1 would not start again: no key\n", 2: "ok to stop m2\n"} {
+		if v := Check(w.Survey, []uint64{stop}, Mutants{}); v.Text() != want {
+			t.Errorf("got %q, want %q", v.Text(), want)
+		}
+	}
+}

@@ -19,6 +19,8 @@ type Verdict struct {
 	Unknown string `json:"unknown,omitempty"`
 	// Hopeless is set if some group would lose its quorum even with all other members in order.
 	Hopeless bool `json:"waitingCannotHelp"`
+	// Warnings name the members that may not come back. They refuse nothing: a restart with other flags may be the cure.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Group is a region or the placement group.
@@ -88,6 +90,9 @@ func (v *Verdict) Text() string {
 	fmt.Fprintln(&b, v.headline())
 	for _, g := range v.Groups {
 		fmt.Fprintf(&b, "  %s\n", g.line())
+	}
+	for _, warning := range v.Warnings {
+		fmt.Fprintf(&b, "warning: %s\n", warning)
 	}
 	if len(v.Down) > 0 {
 		fmt.Fprintf(&b, "not responding: %s\n", strings.Join(v.Down, ", "))
