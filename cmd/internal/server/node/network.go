@@ -160,7 +160,7 @@ func (r *refusals) hopeless(table *pdpb.Cluster, after time.Duration) error {
 			reason = f.reason
 		}
 	}
-	if members-count >= members/2+1 || count == 0 {
+	if members-count >= raftid.Quorum(members) || count == 0 {
 		return nil
 	}
 	if errors.Is(reason, transport.ErrOldRelease) {
