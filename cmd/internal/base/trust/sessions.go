@@ -39,6 +39,7 @@ type sessions struct {
 	// closeUntrusted makes a removed CA close connections, as a revocation does.
 	closeUntrusted bool
 	log            *zap.Logger
+	lastCAs        *authorities // that recheck saw
 
 	mu   sync.Mutex
 	open []weak.Pointer[session]
@@ -72,17 +73,18 @@ func (s *sessions) recheck() {
 	open := slices.Clone(s.open) // first, so that no session has passed newer files than these
 	s.mu.Unlock()
 	cas, revoked := s.cas.current(), s.lists.current()
+	settled := cas == s.lastCAs // a file that is being written in place may lack a CA for a moment
+	s.lastCAs = cas
 	for _, p := range open {
 		c := p.Value()
 		if c == nil {
 			continue
 		}
-		if err := s.verify(c, cas, revoked); err != nil {
+		if err := s.verify(c, cas, settled, revoked); err != nil {
 			s.log.Warn("closing a connection whose certificate is no longer trusted", zap.Stringer("remote-addr", c.conn.RemoteAddr()), zap.Error(err))
 			c.closed = true
 			_ = c.conn.Close() // its owner may have closed it already
 		}
-		c.cas, c.revoked = cas, revoked
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,11 +98,15 @@ func (s *sessions) recheck() {
 }
 
 // verify checks a session against the files that have changed.
-func (s *sessions) verify(c *session, cas *authorities, revoked *revocations) error {
-	if s.closeUntrusted && cas != c.cas && !Trusts(cas.list, c.presented) {
-		return errCARemoved
+func (s *sessions) verify(c *session, cas *authorities, settled bool, revoked *revocations) error {
+	if s.closeUntrusted && settled && cas != c.cas {
+		c.cas = cas
+		if !Trusts(cas.list, c.presented) {
+			return errCARemoved
+		}
 	}
 	if revoked != c.revoked {
+		c.revoked = revoked
 		return revoked.check(c.presented, c.verified, cas)
 	}
 	return nil

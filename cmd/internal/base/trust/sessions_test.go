@@ -36,9 +36,11 @@ func TestChangedCAFileClosesOnlyItsClients(t *testing.T) {
 	for name, c := range map[string]struct {
 		presented, after list // the file had the root and the intermediate
 		peer, closed     bool
+		briefly          bool // the old content returns after one check
 	}{
 		"removed":                    {presented: list{leaf, middle}, after: list{other}, closed: true},
 		"removed, for a peer":        {presented: list{leaf, middle}, after: list{other}, peer: true},
+		"removed for a moment":       {presented: list{leaf, middle}, after: list{other}, briefly: true},
 		"another is added":           {presented: list{leaf, middle}, after: list{other, root}},
 		"renewed":                    {presented: list{leaf, middle}, after: list{certify(t, "root", 9*day, nil)}},
 		"expired since":              {presented: list{expired, middle}, after: list{root}},
@@ -50,6 +52,7 @@ func TestChangedCAFileClosesOnlyItsClients(t *testing.T) {
 		info := server.info
 		info.TrustedCAFile, _ = writeCertificates(t, list{root, middle})
 		changed, _ := writeCertificates(t, c.after)
+		original, _ := writeCertificates(t, list{root, middle})
 		synctest.Test(t, func(t *testing.T) {
 			config, err := NewFiles(nil).ListenForClients(info, nil)
 			if c.peer {
@@ -67,6 +70,10 @@ func TestChangedCAFileClosesOnlyItsClients(t *testing.T) {
 			}
 			must(t, own.VerifyConnection(tls.ConnectionState{PeerCertificates: chain}))
 			must(t, os.Rename(changed, info.TrustedCAFile))
+			time.Sleep(recheckEvery * 3 / 2)
+			if c.briefly {
+				must(t, os.Rename(original, info.TrustedCAFile))
+			}
 			time.Sleep(3 * recheckEvery)
 			if conn.closed.Load() != c.closed {
 				t.Errorf("%s: closed is %t", name, !c.closed)
