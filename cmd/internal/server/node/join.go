@@ -18,6 +18,7 @@ import (
 	"braid/cmd/internal/server/member/peering"
 	"braid/cmd/internal/server/oracle"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 	"braid/region/host"
 )
@@ -157,7 +158,7 @@ func (n *Node) join(ctx context.Context) error {
 				}
 			}
 			what := "waiting for the placement group to elect a leader"
-			if quorum := len(voters)/2 + 1; here < quorum {
+			if quorum := raftid.Quorum(len(voters)); here < quorum {
 				what = fmt.Sprintf("waiting for a quorum of the placement group: %d of its %d members are reachable, and a quorum is %d", here, len(voters), quorum)
 			}
 			n.log.Warn(cmp.Or(obstacle, what), zap.Duration("waited", time.Since(began)))

@@ -48,16 +48,7 @@ func (s *Service) PromoteMember(ctx context.Context, id uint64) error {
 	if err := s.submit(ctx, cmd); err != nil {
 		return err
 	}
-	listed := true
-	err := await(ctx, func() bool {
-		var m pdpb.Member
-		m, listed = s.cfg.Peers.Table().Member(cmd.Member)
-		return !listed || m.State == pdpb.MemberVoter
-	})
-	if !listed {
-		return pdpb.RefusedNotFound
-	}
-	return err
+	return s.awaitPromotion(ctx, cmd.Member)
 }
 
 // RemoveMember returns once no group needs the member, so that its disk may be wiped (N3).
