@@ -57,7 +57,7 @@ func (p *Parsed) noteIgnored(c *Config, flags, env map[string]string) {
 }
 
 func (p *Parsed) noteIgnoredSetting(c *Config, f *Flag, source, v string) {
-	_, inFile := p.given[f.Name]
+	inFile := strings.TrimSpace(p.given[f.Name]) != "" // a template's empty value says nothing
 	namesDir := f.Name == "name" && p.given["data-dir"] == ""
 	text := source + " is ignored beside a configuration file"
 	switch {
