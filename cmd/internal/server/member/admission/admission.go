@@ -72,7 +72,7 @@ func CheckSelf(id *datadir.Identity) error {
 	case id.Table != nil && id.Table.IsRemoved(id.StoreID):
 		return ErrRemoved
 	case id.Displaced != datadir.ForeignMember{}:
-		return displacedError(id.Displaced)
+		return displacedError(id)
 	case id.Outdated:
 		return &LostDataError{Member: id.StoreID, OldCopy: !id.Joining, Restored: IsRestored(id)}
 	}

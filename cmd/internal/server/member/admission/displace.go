@@ -39,8 +39,12 @@ func leadsTo(urls []string, address string) bool {
 		ShareURL(urls, []string{"unix://" + address, "unixs://" + address})
 }
 
-func displacedError(m datadir.ForeignMember) error {
+func displacedError(id *datadir.Identity) error {
+	keep := `run "braid recover --data-dir" on this directory`
+	if len(Members(id)) > 1 {
+		keep = "stop the other one, and replace this member in the new one; if that has no quorum, " + keep
+	}
+	m := id.Displaced
 	return fmt.Errorf("refusing to serve a new cluster at the peer URL of member %s of cluster %x, which had data: start with that member's --data-dir; "+
-		"if its data is lost, move this data directory aside, %s; "+
-		`to keep the new cluster instead, run "braid recover --data-dir" on this directory`, m.StoreID, m.ClusterID, ReplaceAdvice(m.StoreID, ""))
+		"if its data is lost, move this data directory aside, %s; to keep the new cluster instead, %s", m.StoreID, m.ClusterID, ReplaceAdvice(m.StoreID, ""), keep)
 }

@@ -1,11 +1,13 @@
 package admission
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/pd/pdpb"
 )
 
 func TestOnlyAYoungStoreAtTheDialedURLYields(t *testing.T) {
@@ -34,6 +36,15 @@ func TestOnlyAYoungStoreAtTheDialedURLYields(t *testing.T) {
 		id = MeetForeignCaller(id, []string{"https://m4.example:2380", "unix:///run/m4.sock"}, call)
 		if err := CheckSelf(&id); (err != nil) != tt.yields {
 			t.Errorf("%s: got %v, want a refusal: %t", tt.name, err, tt.yields)
+		}
+	}
+}
+
+func TestGrownClusterIsNotSentToRecovery(t *testing.T) {
+	for members := 1; members <= 2; members++ {
+		id := datadir.Identity{Displaced: datadir.ForeignMember{ClusterID: 2, StoreID: 4}, Table: &pdpb.Cluster{Members: make([]pdpb.Member, members)}}
+		if err := CheckSelf(&id); strings.Contains(err.Error(), "replace this member in the new one") != (members > 1) {
+			t.Errorf("with %d members: %v", members, err)
 		}
 	}
 }
