@@ -22,7 +22,7 @@ func regionVerifyCommand(f *clientFlags) *cobra.Command {
 is found to be wrong is rebuilt, as after a background comparison. The running members' copies of the users, roles and
 directory are compared too. Progress goes to stderr. --command-timeout is how long the node may be silent.
 
-Exit status: 0 all replicas match, 1 some could not be compared, 2 usage error, 3 replicas differ.`,
+Exit status: 0 all replicas match, 1 some regions could not be compared, 2 usage error, 3 replicas differ.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			prefix, err := usageview.ParsePrefix(cmp.Or(args...))
 			if err != nil {

@@ -29,12 +29,12 @@ type departures struct {
 }
 
 type departure struct {
-	epoch  uint64
+	region *pdpb.Descriptor
 	leaver raftid.StoreID // of the request that started it
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	// Set before done is closed.
+	// Set under departures.mu, before done is closed.
 	result comparison
 	err    error
 
@@ -105,6 +105,15 @@ func (c *Checker) describeDifference(x *comparison) string {
 	return text
 }
 
+// isCurrent reports whether a comparison runs, or its result is still valid. The caller holds departures.mu.
+func (c *Checker) isCurrent(check *departure, epoch uint64) bool {
+	expires := check.expires
+	if c.cfg.Ledger.status(check.region.Span).difference != "" {
+		expires = check.expiresIfDiffering
+	}
+	return check.region.Epoch == epoch && (expires.IsZero() || time.Now().Before(expires))
+}
+
 // departureOf returns the valid comparison of a region, and starts one if there is none.
 func (c *Checker) departureOf(d *pdpb.Descriptor, leaver raftid.StoreID) *departure {
 	s := &c.departures
@@ -112,11 +121,7 @@ func (c *Checker) departureOf(d *pdpb.Descriptor, leaver raftid.StoreID) *depart
 	defer s.mu.Unlock()
 	now := time.Now()
 	if check := s.checks[d.ID]; check != nil {
-		expires := check.expires
-		if c.cfg.Ledger.status(d.Span).difference != "" {
-			expires = check.expiresIfDiffering
-		}
-		if check.epoch == d.Epoch && (expires.IsZero() || now.Before(expires) && check.result.covers(leaver)) {
+		if c.isCurrent(check, d.Epoch) && check.result.covers(leaver) {
 			return check
 		}
 		check.cancel()
@@ -128,7 +133,7 @@ func (c *Checker) departureOf(d *pdpb.Descriptor, leaver raftid.StoreID) *depart
 		s.checks = map[pdpb.RegionID]*departure{}
 	}
 	ctx, cancel := context.WithCancel(c.cfg.Peers.Tasks.Context())
-	check := &departure{epoch: d.Epoch, leaver: leaver, cancel: cancel, done: make(chan struct{})}
+	check := &departure{region: d, leaver: leaver, cancel: cancel, done: make(chan struct{})}
 	s.checks[d.ID] = check
 	c.cfg.Peers.Tasks.Go(func(context.Context) {
 		defer cancel()
@@ -185,7 +190,7 @@ func (c *Checker) Annotate(r *pdpb.GroupReport) {
 	s := &c.departures
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if check := s.checks[r.Group]; check != nil && check.epoch == r.Epoch {
+	if check := s.checks[r.Group]; check != nil && c.isCurrent(check, r.Epoch) {
 		r.Comparing, r.Obstacle, r.Undecided = check.expires.IsZero(), check.obstacle, check.undecided
 	}
 }

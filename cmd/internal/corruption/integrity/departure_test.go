@@ -137,3 +137,18 @@ func TestVoterThatKeepsDecliningCanLeave(t *testing.T) {
 		}
 	})
 }
+
+func TestObstacleEndsWithItsComparison(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newScriptedRegion(t, "a b a'", 0, 0, 0)
+		if report, _ := r.admit(t, 2, time.Minute); !report.Undecided {
+			t.Fatalf("got %+v", report)
+		}
+		time.Sleep(departurePauses * r.cfg.RetryPause)
+		var report pdpb.GroupReport
+		r.Annotate(&report)
+		if report.Undecided || report.Obstacle != "" {
+			t.Errorf("got %+v", report)
+		}
+	})
+}

@@ -39,7 +39,8 @@ type pdState struct {
 
 	mu         sync.Mutex
 	digests    map[*order.Directory]*integritypb.PDDigest // of the last copies, which are immutable
-	difference string                                     // that the last comparison found
+	difference string                                     // that is open
+	involved   []raftid.StoreID                           // the members whose copies showed it
 }
 
 func (c *Checker) localPDCopies() []*order.Directory {
@@ -91,25 +92,34 @@ func (s *pdState) compare(ctx context.Context) *integritypb.RegionResult {
 	responses, failures := pdDigestCall.CallAll(ctx, s.peers, s.peers.LiveMembers(), peercall.None{})
 	result := &integritypb.RegionResult{Id: uint64(raftid.PDGroup), Result: integritypb.RegionResult_MATCH}
 	var differences []string
-	compared := map[raftid.StoreID]bool{}
+	var involved []raftid.StoreID
+	compared := map[raftid.StoreID]map[string]bool{} // in which parts
+	members := s.peers.Members()
+	for _, store := range members {
+		compared[store] = map[string]bool{}
+	}
 	for _, part := range pdParts {
 		for _, hashes := range part.group(responses) {
-			members := slices.Concat(slices.Collect(maps.Values(hashes))...)
-			for _, store := range members {
-				compared[store] = compared[store] || len(members) > 1
+			group := slices.Concat(slices.Collect(maps.Values(hashes))...)
+			for _, store := range group {
+				if parts := compared[store]; parts != nil && (len(group) > 1 || len(members) == 1) {
+					parts[part.name] = true
+				}
 			}
 			if len(hashes) > 1 {
+				involved = append(involved, group...)
 				differences = append(differences, fmt.Sprintf("PD's %s differ (%s)", part.name, hashes.describe(s.nameOf)))
 			}
 		}
 	}
-	members := s.peers.Members()
+	var absent []raftid.StoreID
 	for _, store := range members {
 		replica := &integritypb.ReplicaResult{Store: uint64(store), Name: s.nameOf(store)}
 		result.Replicas = append(result.Replicas, replica)
-		if compared[store] || len(members) == 1 {
+		if len(compared[store]) == len(pdParts) {
 			continue
 		}
+		absent = append(absent, store)
 		absence := errLagging
 		if responses[store] == nil {
 			absence = cmp.Or(failures[store], errDown)
@@ -120,19 +130,21 @@ func (s *pdState) compare(ctx context.Context) *integritypb.RegionResult {
 		result.Result = integritypb.RegionResult_DIFFERENT
 		result.Detail = strings.Join(differences, "; ") + "; replace the members that are wrong"
 	}
-	if ctx.Err() == nil {
-		s.note(result.Detail)
-	}
+	s.note(result.Detail, involved, absent)
 	return result
 }
 
-func (s *pdState) note(difference string) {
+// note keeps an open difference until each member that showed it has been compared again, or is removed.
+func (s *pdState) note(difference string, involved, absent []raftid.StoreID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if difference == "" && slices.ContainsFunc(absent, func(store raftid.StoreID) bool { return slices.Contains(s.involved, store) }) {
+		return
+	}
 	if difference != "" && s.difference == "" {
 		s.logger.Error("copies of PD's state differ", zap.String("hashes", difference))
 	}
-	s.difference = difference
+	s.difference, s.involved = difference, involved
 }
 
 // pdPart is a part of PD's state. Each entry of the log that changes it raises its position, so copies at one position

@@ -31,7 +31,7 @@ func TestPDStateIsComparedAtOnePosition(t *testing.T) {
 	}{
 		"a1x1":                {match, ""},
 		"a1x1 a1x1 a1x1,a1x1": {match, ""},
-		"a1x1 a1x1 a1y2":      {match, ""},
+		"a1x1 a1x1 a1y2":      {incomplete, ""},
 		"b2x2 b2x2 a1x1":      {incomplete, ""},
 		"a1x1 a1x1 old -":     {incomplete, ""},
 		"a1x1 a1x1 b1x1":      {different, "settings differ"},
@@ -55,9 +55,10 @@ func TestPDStateIsComparedAtOnePosition(t *testing.T) {
 				pdDigestCall.Handle(c.Endpoints[id], states[id].serve)
 			}
 		}
-		states[1].note("an earlier difference")
+		states[1].note("an earlier difference", []raftid.StoreID{1, 3}, nil)
 		got := states[1].compare(t.Context())
-		if got.Result != want.result || !strings.Contains(got.Detail, want.detail) || (states[1].finding() == "") != (want.detail == "") {
+		// In the incomplete cases, member 3 is not compared, so the earlier difference stays open.
+		if got.Result != want.result || !strings.Contains(got.Detail, want.detail) || (states[1].finding() == "") != (want.result == match) {
 			t.Errorf("%s: got %v, and the finding %q", members, got, states[1].finding())
 		}
 	}

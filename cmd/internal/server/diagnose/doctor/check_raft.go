@@ -9,6 +9,7 @@ import (
 	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/server/admin/copying"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
+	"braid/raftstore/raftid"
 )
 
 // lagEntries is how far a voter may be behind where its leader was when the observation began.
@@ -212,7 +213,12 @@ func (c *Cluster) differences() []Finding {
 		Code: "replicas-differ", Severity: Critical, Area: MVCC,
 		Next: []Step{{"Start any member that is down, and compare again. If that decides nothing, choose a copy as in docs/operations/corruption.md.", "braid region verify"}},
 	}
-	return c.regionFaults(f, doctorpb.ReplicaFault_DIFFERS, "the replicas of %s hold different data")
+	findings := c.regionFaults(f, doctorpb.ReplicaFault_DIFFERS, "the replicas of %s hold different data")
+	if len(findings) > 0 && len(findings[0].Regions) == 0 && c.Pd.GetId() == uint64(raftid.PDGroup) {
+		findings[0].Summary = "the members hold different data for the placement group"
+		findings[0].Next = []Step{{"Stop and replace the members whose copy is wrong, and compare again.", "braid region verify"}}
+	}
+	return findings
 }
 
 // regionFaults names each region once, although several nodes report it. summary formats their number.

@@ -36,7 +36,7 @@ func (s *Service) awaitRemoval(ctx context.Context, id raftid.StoreID) error {
 		groups := groupsOn(s.cfg.Oracle.Directory(), id)
 		reports := s.allReports(ctx, groups)
 		for _, r := range reports {
-			if r.Undecided {
+			if r.Undecided && s.cfg.Peers.Alive(id) { // a dead member waits for no comparison
 				return fmt.Errorf("the member stays until region %d can do without it: %s", r.Group, r.Obstacle)
 			}
 		}
