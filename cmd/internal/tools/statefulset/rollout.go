@@ -2,6 +2,7 @@ package statefulset
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -43,7 +44,18 @@ type setObject struct {
 	}
 }
 
-type managedFields struct{ Manager string }
+// managedFields records which fields a client of the API server owns.
+type managedFields struct {
+	Manager     string          `json:"manager"`
+	Operation   string          `json:"operation"`
+	APIVersion  string          `json:"apiVersion"`
+	Time        string          `json:"time,omitempty"`
+	Subresource string          `json:"subresource,omitempty"`
+	FieldsType  string          `json:"fieldsType"`
+	FieldsV1    json.RawMessage `json:"fieldsV1"`
+}
+
+func (m managedFields) isOwn() bool { return m.Manager == fieldManager }
 
 type podObject struct {
 	Metadata struct {
@@ -159,25 +171,31 @@ func (r *Rollout) pods(ctx context.Context, set *setObject) ([]podState, error) 
 	return pods, nil
 }
 
-// setPartition fails if another upgrade has changed the StatefulSet since it was read. Otherwise it gives up its
-// ownership of the field, which would make the next server-side apply by Helm fail with a conflict.
-func (r *Rollout) setPartition(ctx context.Context, set *setObject, partition int) (err error) {
-	path := r.path() + "?fieldManager=" + fieldManager
-	if partition != set.Spec.UpdateStrategy.RollingUpdate.Partition {
-		set, err = call[setObject](ctx, r.API, path, fmt.Appendf(nil, `[{"op": "test", "path": "/metadata/generation", "value": %d},
-			{"op": "replace", "path": "/spec/updateStrategy/rollingUpdate/partition", "value": %d}]`, set.Metadata.Generation, partition))
+// setPartition fails if another upgrade has changed the StatefulSet since it was read. A patch takes the ownership of the
+// field, so it then restores the earlier owners. Otherwise a server-side apply by Helm would fail with a conflict, and a
+// chart without a partition would leave this one in place.
+func (r *Rollout) setPartition(ctx context.Context, set *setObject, partition int) error {
+	owners := slices.DeleteFunc(slices.Clone(set.Metadata.ManagedFields), managedFields.isOwn)
+	replace := func(field string, value []byte) (err error) {
+		set, err = call[setObject](ctx, r.API, r.path()+"?fieldManager="+fieldManager, fmt.Appendf(nil,
+			`[{"op": "test", "path": "/metadata/generation", "value": %d}, {"op": "replace", "path": %q, "value": %s}]`, set.Metadata.Generation, field, value))
 		if err != nil {
-			return fmt.Errorf("failed to set the partition to %d: %w", partition, err)
+			return fmt.Errorf("failed to set %s: %w", field, err)
 		}
-	}
-	owned := slices.Index(set.Metadata.ManagedFields, managedFields{fieldManager})
-	if owned < 0 {
 		return nil
 	}
-	_, err = call[setObject](ctx, r.API, path, fmt.Appendf(nil, `[{"op": "test", "path": "/metadata/managedFields/%d/manager", "value": %q},
-		{"op": "remove", "path": "/metadata/managedFields/%[1]d"}]`, owned, fieldManager))
-	if err != nil {
-		return fmt.Errorf("failed to give up the ownership of the partition: %w", err)
+	if partition != set.Spec.UpdateStrategy.RollingUpdate.Partition {
+		err := replace("/spec/updateStrategy/rollingUpdate/partition", fmt.Append(nil, partition))
+		if err != nil {
+			return err
+		}
 	}
-	return nil
+	if !slices.ContainsFunc(set.Metadata.ManagedFields, managedFields.isOwn) {
+		return nil
+	}
+	encoded, err := json.Marshal(owners)
+	if err != nil {
+		return err
+	}
+	return replace("/metadata/managedFields", encoded)
 }

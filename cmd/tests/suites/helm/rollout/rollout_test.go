@@ -221,7 +221,15 @@ func TestRollout(t *testing.T) {
 		}
 	}
 	job.Succeeds()
-	c.upgrade("replicas=5")
+	c.upgrade("replicas=4")
 	c.startJob().Succeeds()
-	c.await("c c c c c")
+	c.await("c c c c")
+
+	t.Log("a chart without a partition, as that of release 0.9")
+	c.upgrade("image.tag=d")
+	job = c.startJob()
+	c.await("d d d d")
+	job.Succeeds()
+	c.upgrade("image.tag=e,upgrade.staged=false")
+	c.await("e e e e")
 }
