@@ -24,7 +24,7 @@ func waitReadyCommand(f *clientFlags) *cobra.Command {
 			if err := f.identify(cmd); err != nil {
 				return err
 			}
-			for end := time.Now().Add(timeout); ; {
+			for end, last := time.Now().Add(timeout), ""; ; {
 				obstacle, err := checkServing(cmd.Context(), f, names)
 				switch {
 				case err != nil:
@@ -36,8 +36,10 @@ func waitReadyCommand(f *clientFlags) *cobra.Command {
 					return err
 				case time.Now().After(end):
 					return fmt.Errorf("%s is not ready after %v: %s; see its log", names[0], timeout, obstacle)
+				case obstacle != last:
+					last = obstacle
+					fmt.Fprintf(cmd.ErrOrStderr(), "waiting for %s: %s\n", names[0], obstacle)
 				}
-				fmt.Fprintf(cmd.ErrOrStderr(), "waiting for %s: %s\n", names[0], obstacle)
 				if err := task.Sleep(cmd.Context(), time.Second); err != nil {
 					return err
 				}
