@@ -53,7 +53,7 @@ ci:
     limit: 15m
   # With empty caches, most of this step's time goes into building releases.
   - name: membership
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeers$' ./suites/membership
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeers$|TestTrustFilesThatRefuseNobody$|TestRevokedMemberGetsNoMoreData$|TestJoinMistakes$' ./suites/membership
     limit: 25m
   - name: recovery
     run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestCommand$' ./suites/recovery
@@ -167,7 +167,7 @@ release:
     limit: 40m
     lane: waiting
   - name: status-page
-    needs: [root, program chromium, program chromedriver chromium-driver]
+    needs: [root, program chromium, program chromedriver chromium-driver, program certutil libnss3-tools, program openssl]
     run: make status-page
     limit: 40m
     lane: waiting
