@@ -213,7 +213,7 @@ var Table = []Flag{
 		value: oneOf(func(c *Config) *string { return &c.TLSMaxVersion }, "", "TLS1.2", "TLS1.3")},
 	{Name: "cors", Kind: List, Usage: "Origins of the web pages that may call the JSON API (* means all).",
 		value: list(func(c *Config) *[]string { return &c.CORS })},
-	{Name: "host-whitelist", Kind: List, Default: "*", Usage: "Acceptable host names of HTTP requests if the server is not secure (* means all).",
+	{Name: "host-whitelist", Kind: List, Default: "*", Usage: "Acceptable host names of HTTP requests if the server is not secure (* means all). A name beside * may see the status page without TLS or authentication.",
 		value: list(func(c *Config) *[]string { return &c.HostWhitelist })},
 
 	// Logging.

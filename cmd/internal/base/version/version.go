@@ -10,7 +10,7 @@ import (
 
 // Release is Braid's release number. The Makefile reads this line to name the packages. It has three parts, as
 // their versions do.
-const Release = "0.9.0"
+const Release = "0.10.0"
 
 // Etcd is the version of etcd whose API and flags are served. Clients switch features on by it,
 // so a newer api module must not raise it by itself: a test compares the two.
