@@ -280,6 +280,19 @@ func TestRestorePrefixThatNamesAKey(t *testing.T) {
 	b.restore("--prefix user- --yes", exitOK, "0 to create, 0 to update, 1 to delete", "restored and verified")
 }
 
+func TestRestorePrefixLeavesASiblingsLeaseAlone(t *testing.T) {
+	t.Parallel()
+	s := startSharedNode(t)
+	s.put("/locks/a", "x", s.grant(7, 1000))
+	b := s.backUp()
+	s.ok(s.Revoke(t.Context(), 7))
+	s.put("/locks/ab", "x", s.grant(7, 1000))
+	b.restore("--prefix /locks/a --exclude-siblings --yes", exitOK, "lease 7 may be another client's", "restored and verified")
+	if got := s.keysOf(7); got != "[/locks/ab]" {
+		t.Errorf("the sibling's lease has the keys %s", got)
+	}
+}
+
 func TestRestorePrefixLeavesOtherLeasesAlone(t *testing.T) {
 	t.Parallel()
 	s, ctx := startSharedNode(t, "--bcrypt-cost=4"), t.Context()

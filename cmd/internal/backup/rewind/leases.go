@@ -25,7 +25,7 @@ const witnessesMax = 32
 
 // leases chooses the leases of restored keys (J15). Clients may choose ids, so an id of the target may be another's now.
 type leases struct {
-	prefix string
+	scope  *scope
 	point  repository.Point
 	// sameHistory says that the cluster's revisions continue the point's.
 	sameHistory bool
@@ -99,7 +99,7 @@ func (l *leases) inspect(ctx context.Context, conn *grpc.ClientConn, id int64) (
 	if err != nil {
 		return use, err
 	}
-	isInside := func(key []byte) bool { return bytes.HasPrefix(key, []byte(l.prefix)) }
+	isInside := func(key []byte) bool { return bytes.HasPrefix(key, []byte(l.scope.prefix)) && !l.scope.excludes(key) }
 	use.ttl, use.inside = max(lease.GrantedTTL, 0), slices.ContainsFunc(lease.Keys, isInside)
 	others := slices.DeleteFunc(lease.Keys, isInside)
 	use.outside = len(others) > 0

@@ -113,15 +113,17 @@ func (o *Options) checkRevision(head mvcc.Revision, c *repository.Catalog, p rep
 }
 
 func newJob(o Options, cluster *changes.Source, p repository.Point, sameHistory bool) *job {
-	return &job{
+	j := &job{
 		Options: o, cluster: cluster, end: []byte(clientv3.GetPrefixRangeEnd(o.Prefix)), target: extsort.Sorter{Dir: os.TempDir()}, opsMax: batchOpsMax,
 		scope:      newScope(o),
 		overwrites: overwrites{out: o.Out, pending: map[string]int64{}},
 		leases: leases{
-			prefix: o.Prefix, point: p, sameHistory: sameHistory, out: o.Out,
+			point: p, sameHistory: sameHistory, out: o.Out,
 			accepted: map[int64]leaseUse{}, replaced: map[int64]bool{}, ready: map[int64]bool{},
 		},
 	}
+	j.leases.scope = &j.scope
+	return j
 }
 
 // approve checks that a plan can be carried out, and asks the operator unless this is a dry run.
