@@ -13,7 +13,7 @@ const lsmCompaction vfs.DiskWriteCategory = "pebble-compaction"
 
 // readGuard fails all LSM compactions once a table could not be read. Pebble 2.1.7 forgets a failed read of the value
 // of a compaction's last key, and would replace the inputs by a table in which that value is empty (cockroachdb/pebble
-// issue 6253). The guard cannot tell whose read failed, but the engine does not outlive a bad sector in any case.
+// issue 6253). The guard cannot tell whose read failed, so after any such error the next compaction stops the engine.
 type readGuard struct {
 	vfs.FS
 	failure atomic.Pointer[error]
