@@ -143,7 +143,10 @@ func (r *Report) add(in *integritypb.RegionResult) {
 func (r *Report) Text() string {
 	var b strings.Builder
 	if r.PD != nil {
-		if r.PD.Detail != "" {
+		switch r.PD.Result {
+		case "match":
+			b.WriteString("PD's users, roles and directory match.\n")
+		case "different":
 			fmt.Fprintf(&b, "DIFFERENT: %s\n", r.PD.Detail)
 		}
 		for _, p := range r.PD.Replicas {

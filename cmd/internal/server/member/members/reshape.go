@@ -43,7 +43,7 @@ func (s *Service) StartRemovals(ctx context.Context, ids []raftid.StoreID, accep
 		if !acceptZoneRisk {
 			if zone := s.cfg.ZoneRisk(ctx, v.Directory, ids); zone != "" {
 				return nil, placement.Denial(fmt.Sprintf("the cluster would no longer survive the loss of zone %q; "+
-					"choose members that leave the zones even, or give --accept-zone-risk", zone))
+					"choose members that leave the zones even (braid scheduler status lists them), or give --accept-zone-risk", zone))
 			}
 		}
 		if cmd := placement.NextRemovalCommand(v, ids); cmd != nil && cmd.Kind == pdpb.DrainMember {
