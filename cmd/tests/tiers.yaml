@@ -71,7 +71,7 @@ ci:
     limit: 15m
   # The following suites need little CPU, so they overlap.
   - name: pitr
-    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -run 'TestToTime$|TestReleasedBackups$|TestRestart(After|Keeps|OfAn)' ./suites/pitr
+    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -run 'TestToTime$|TestCopiesKeepALeaseRetired$|TestNumberOfReplicasReturns$|TestReleasedBackups$|TestRestart(After|Keeps|OfAn)' ./suites/pitr
     skips: slow or timing-dependent
     limit: 15m
     lane: pitr

@@ -27,7 +27,7 @@ var (
 	chart  = flag.String("chart", "../../../../dist/chart", "the chart to test")
 )
 
-var bounds = tc.Bounds{Timeout: 3 * time.Minute, Interval: 200 * time.Millisecond}
+var bounds = tc.Bounds{Timeout: time.Minute, Interval: 200 * time.Millisecond}
 
 const (
 	pods     = "/api/v1/namespaces/default/pods"
@@ -40,6 +40,7 @@ type cluster struct {
 	api        *kube.API
 	dir        string
 	kubeconfig string
+	controller *tc.Command
 	// crashed names a pod that stays unready.
 	crashed string
 }
@@ -56,7 +57,7 @@ func start(t *testing.T) *cluster {
 	plane := tc.Value(kube.Start(t.Context(), kube.Config{Programs: os.Getenv("KUBERNETES_PROGRAMS"), Dir: store.Dir, Servers: store.Nodes[0].ClientURL(), RBAC: true}))(t)
 	t.Cleanup(func() { tc.Must(t, plane.Stop()) })
 	c := &cluster{t: t, api: plane.API, dir: store.Dir, kubeconfig: tc.Value(plane.Kubeconfig())(t)}
-	bounds.Run(t, controller, c.kubeconfig)
+	c.controller = bounds.Run(t, controller, c.kubeconfig)
 	return c
 }
 
@@ -152,6 +153,9 @@ func (c *cluster) runKubelets(ctx context.Context) (state string, err error) {
 func (c *cluster) await(want string) (states []string) {
 	c.t.Helper()
 	bounds.Eventually(c.t, "the pods "+want, func(ctx context.Context) error {
+		if c.controller.Done() {
+			c.t.Fatal(c.controller)
+		}
 		var s struct {
 			Metadata struct{ Generation int }
 			Status   struct{ ObservedGeneration, AvailableReplicas int }
