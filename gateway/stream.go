@@ -44,7 +44,7 @@ func (s *Server) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 		err = handler(srv, c)
 		err = cmp.Or(c.ended(), s.loss.explain(ctx, name, err))
 	} else if name == pb.Watch_Watch_FullMethodName && !requiresLeader(ctx) {
-		s.delayRefusal(ctx)
+		c.delayRefusal(s.stopping)
 	}
 	if s.streams[name] != nil {
 		s.audit(ctx, user, name, c.req, nil, err)
@@ -57,11 +57,11 @@ func (s *Server) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 const refusalDelay = 100 * time.Millisecond
 
 // delayRefusal paces python-etcd3, which opens its next watch stream at once, even if it has no watch.
-func (s *Server) delayRefusal(ctx context.Context) {
+func (c *streamCall) delayRefusal(stopping <-chan struct{}) {
 	select {
 	case <-time.After(refusalDelay):
-	case <-ctx.Done():
-	case <-s.stopping:
+	case <-c.ctx.Done():
+	case <-stopping:
 	}
 }
 
