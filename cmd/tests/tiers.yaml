@@ -53,7 +53,7 @@ ci:
     limit: 15m
   # With empty caches, most of this step's time goes into building releases.
   - name: membership
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeers$|TestTrustFilesThatRefuseNobody$|TestRevokedMemberGetsNoMoreData$|TestJoinMistakes$' ./suites/membership
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeers$|TestTrustFilesThatRefuseNobody$|TestRevokedMemberGetsNoMoreData$|TestJoinMistakes$|TestRemovalComparesFirst$' ./suites/membership
     limit: 25m
   - name: recovery
     run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestCommand$' ./suites/recovery
