@@ -26,7 +26,7 @@ func verifyCommand() *cobra.Command {
 	var dir, output string
 	c := &cobra.Command{Use: "verify --data-dir DIR", Short: "check a stopped member's data for corruption", Args: exactArgs(0),
 		Long: `Check the checksums of the WAL and of all table and blob files, check each replica against its log and the
-revision index, and check the stored key counts. Nothing is written. Progress goes to stderr.
+indexes of revisions and leases, and check the stored key counts. Nothing is written. Progress goes to stderr.
 
 Exit status: 0 intact, 1 the check could not be completed, 2 usage error, 3 damage found.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {

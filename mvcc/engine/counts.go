@@ -128,7 +128,7 @@ func (b *batch) commitCounted() error {
 		if err := putCounts(b.b, records); err != nil {
 			return err
 		}
-		if b.parts[partRecords] != nil {
+		if b.parts[partRecords] != nil || b.parts[partLeases] != nil {
 			return b.e.commitReplacing(b.b, b.delta, b.lastMod)
 		}
 		return b.e.commit(b.b, b.delta, b.lastMod)

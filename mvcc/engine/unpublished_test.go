@@ -76,3 +76,18 @@ func TestFlushDuringOverwriteHidesNoRecord(t *testing.T) {
 	set("new")
 	succeeds(t, e.Close())
 }
+
+func TestFlushDuringDetachHidesNoAttachedKey(t *testing.T) {
+	e := openMem(t, vfs.NewMem())
+	key := []byte("a")
+	commitVersions(t, e, mvcc.Version{Key: key, Mod: 2, Create: 2, Version: 1, Lease: 1})
+	flushBeforePublishing(t, e, func() {
+		attached := false
+		succeeds(t, e.Attaching([]int64{1}, mvcc.Key(key), func(int64) { attached = true }))
+		if !attached {
+			t.Error("the key has lost its lease before the commit is visible")
+		}
+	})
+	b := e.NewBatch()
+	succeeds(t, errors.Join(b.Detach(1, key), b.Commit(), b.Close(), e.Close()))
+}
