@@ -23,6 +23,7 @@ import (
 var withoutResult = map[string]string{
 	"statefulset start":          "becomes the node, which logs",
 	"statefulset shrink":         "logs",
+	"statefulset rollout":        "logs",
 	"statefulset zone":           "writes a file",
 	"experimental-combine-order": "writes a file",
 	"bench delay-helper":         "is a subprocess of bench compare",
@@ -56,6 +57,7 @@ var examples = []string{
 	"+ scheduler status",
 	"+ operator list --all",
 	"store ok-to-stop n4 --wait",
+	"store wait-ready n4",
 	"store drain n4",
 	"+ store list",
 	"cluster remove n4",

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // watchAs opens a watch of the key that the fixture writes, with a user's certificate or without any.
@@ -34,7 +36,7 @@ func TestWatchWaitsForTheSettingsOfItsEvent(t *testing.T) {
 		return nil
 	})
 	f.write()
-	if resp, err := anonymous.Recv(); !resp.GetCanceled() {
+	if resp, err := anonymous.Recv(); status.Code(err) != codes.Unavailable {
 		t.Errorf("the anonymous watch got %v, %v", resp, err)
 	}
 	if resp, err := certified.Recv(); len(resp.GetEvents()) == 0 {
