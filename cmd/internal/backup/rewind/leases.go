@@ -25,8 +25,8 @@ const witnessesMax = 32
 
 // leases chooses the leases of restored keys (J15). Clients may choose ids, so an id of the target may be another's now.
 type leases struct {
-	scope  *scope
-	point  repository.Point
+	scope *scope
+	point repository.Point
 	// sameHistory says that the cluster's revisions continue the point's.
 	sameHistory bool
 	authEnabled bool

@@ -75,7 +75,7 @@ func TestExportSurvivesCompaction(t *testing.T) {
 	if testing.Short() {
 		t.Skip("cluster test")
 	}
-	c := newCluster(t, 4, func(c *config.Config) { c.RegionReplicas = 3 })
+	c := newCluster(t, 4, threeReplicas)
 	c.tune.pinTTL = patience
 	c.start(c.nodes...)
 	c.awaitPinsShared()

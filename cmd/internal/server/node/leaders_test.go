@@ -114,7 +114,7 @@ func TestLeadersApart(t *testing.T) {
 func leadersApart(c *config.Config) { c.RegionLeaders = config.LeadersApart }
 
 // threeReplicas makes the nodes of a larger cluster lack some regions.
-func threeReplicas(c *config.Config) { c.RegionReplicas = 3 }
+func threeReplicas(c *config.Config) { c.RegionReplicas, c.RegionReplicasGiven = 3, true }
 
 // transferLeader moves the leadership of a key's region to another node, and returns that node.
 func (c *testCluster) transferLeader(key string) *testNode {
