@@ -51,7 +51,10 @@ ci:
   - name: clients
     run: go -C cmd/tests test -v -count=1 -short -timeout 10m -parallel 7 ./suites/clients
     limit: 15m
-  # With empty caches, most of this step's time goes into building releases.
+  # With empty caches, building the releases would use up the time of the tests that need them.
+  - name: releases
+    run: go -C cmd/tests run ./etcdbin/build -released
+    limit: 45m
   - name: membership
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeers$|TestTrustFilesThatRefuseNobody$|TestRevokedMemberGetsNoMoreData$|TestJoinMistakes$|TestRemovalComparesFirst$' ./suites/membership
     limit: 25m

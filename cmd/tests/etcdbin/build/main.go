@@ -1,5 +1,5 @@
 // Command build puts etcd, etcdctl and braid into the cache directory and prints where they are.
-// With -older it builds the servers of etcd's earlier lines instead.
+// With -older it builds the servers of etcd's earlier lines instead, and with -released Braid's releases.
 package main
 
 import (
@@ -17,12 +17,24 @@ type program struct {
 
 func main() {
 	older := flag.Bool("older", false, "build the servers of etcd's earlier lines instead")
+	released := flag.Bool("released", false, "build Braid's releases instead")
 	flag.Parse()
 	programs := []program{{"etcd", etcdbin.Etcd}, {"etcdctl", etcdbin.Etcdctl}, {"braid", etcdbin.Braid}}
 	if *older {
 		programs = nil
 		for _, version := range etcdbin.OlderVersions {
 			programs = append(programs, program{"etcd-" + version, func() (string, error) { return etcdbin.OlderEtcd(version) }})
+		}
+	}
+	if *released {
+		releases, err := etcdbin.Releases()
+		if err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		programs = nil
+		for _, r := range releases {
+			programs = append(programs, program{r.Commit, r.Binary})
 		}
 	}
 	status := 0
