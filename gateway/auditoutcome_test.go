@@ -19,9 +19,9 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"braid/gateway"
+	"braid/internal/budget"
 	"braid/pd/pdpb"
 	"braid/router"
-	"braid/router/budget"
 )
 
 type auditRecord struct {

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/gateway/auth"
+	"braid/internal/budget"
+	"braid/internal/stage"
 	"braid/pd/pdpb"
 	"braid/router"
-	"braid/router/budget"
-	"braid/router/stage"
 )
 
 // registrar registers services so that each unary request is a call. Interceptors would run too late to admit a

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"braid/router/budget"
+	"braid/internal/budget"
 )
 
 func TestHugeResponseIsEncodedInPieces(t *testing.T) {

@@ -8,11 +8,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/internal/budget"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router"
-	"braid/router/budget"
 )
 
 // regionErrors gives each code of a region its etcd error. What may be tried again is Unavailable,

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/gateway/admission"
+	"braid/internal/budget"
 	"braid/router"
-	"braid/router/budget"
 )
 
 // MemoryLimits bound the memory of large messages, in bytes. Zero means the default.

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 
-	"braid/router/budget"
+	"braid/internal/budget"
 )
 
 // wireStream is the part of gRPC's transport stream that reads messages. gRPC has no hook between a message's length

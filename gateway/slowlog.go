@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/gateway/auth"
-	"braid/router/stage"
+	"braid/internal/stage"
 )
 
 // These bound the length of a log line.

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/protobuf/proto"
 
-	"braid/router/stage"
+	"braid/internal/stage"
 )
 
 func TestSlowLogShowsKeysButNoSecrets(t *testing.T) {

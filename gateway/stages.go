@@ -8,7 +8,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/trace"
 
-	"braid/router/stage"
+	"braid/internal/stage"
 )
 
 // startStages starts to time a unary request.

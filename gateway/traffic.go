@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"braid/gateway/internal/preface"
-	"braid/router/budget"
+	"braid/internal/budget"
 )
 
 // traffic is the data of one call to or from its client. It tells a slow client from a stalled one.

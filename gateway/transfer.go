@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
-	"braid/router/budget"
+	"braid/internal/budget"
 )
 
 // A transfer is memory that stays charged until a client has received or sent a large message.

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"braid/router/budget"
+	"braid/internal/budget"
 )
 
 // queueingStream returns from a send as gRPC does, before the message is written.

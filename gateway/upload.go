@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"braid/router/budget"
+	"braid/internal/budget"
 )
 
 // Flow control windows for what clients send. They are fixed, because gRPC sizes a growing window with pings: nearly

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/gateway/dbfile"
-	"braid/mvcc/etcdrule"
+	"braid/internal/etcdrule"
 )
 
 // The checks of this file need nothing but the request, and come in etcd's order, so that a request

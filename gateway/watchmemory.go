@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"braid/router/budget"
+	"braid/internal/budget"
 	"braid/watchsvc"
 )
 

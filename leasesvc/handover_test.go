@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Requests to another node travel in batches, one at a time: what arrives meanwhile makes the next. There is no

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // follower is the cluster as seen by a node that leads nothing.

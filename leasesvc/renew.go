@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

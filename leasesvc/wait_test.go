@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // electing is a cluster whose leader is unknown at first, and then unconfirmed. It counts the tries of requests.

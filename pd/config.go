@@ -3,10 +3,10 @@ package pd
 import (
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/early"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 )
 

@@ -3,9 +3,9 @@ package pd
 import (
 	"fmt"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 	"braid/raftstore/wal"
 )

@@ -5,10 +5,10 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // TestDirectoryChanges changes a machine at random, and holds the pictures that are made from earlier ones, here and by

@@ -21,6 +21,6 @@
 // Rule names (P1, S2 ...) are those of docs/design/rules.md.
 package pd
 
-import "braid/raftstore/raftid"
+import "braid/internal/raftid"
 
 const firstRegion = raftid.FirstRegion

@@ -9,11 +9,11 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/pd/early"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 // earlyInboxMax bounds the early parts and the responses that wait for the owner. Both may be dropped: regions also

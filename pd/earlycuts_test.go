@@ -7,11 +7,11 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 // earlyLeader is a leader of pd whose log commits when the test says so. It has regions 2 and 3.

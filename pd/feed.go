@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Sender carries frames to the order.Client of another store, in order. It must not block; false

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // recipients records to whom frames go.

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // FuzzEntriesAndCheckpoints checks that whatever decodes has a stable encoding.

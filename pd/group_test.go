@@ -10,12 +10,12 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftcheck"
-	"braid/raftstore/raftid"
 	"braid/raftstore/raftmem"
 	"braid/raftstore/raftmem/memcheck"
 )

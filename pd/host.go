@@ -5,10 +5,10 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 	"braid/raftstore/wal"
 )

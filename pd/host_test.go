@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 var allocID = order.Event{Kind: order.EventAllocIDs, N: 1}

@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore"
 	"braid/raftstore/raftcheck"
-	"braid/raftstore/raftid"
 	"braid/raftstore/raftmem"
 	"braid/raftstore/raftmem/memcheck"
 )

@@ -1,9 +1,9 @@
 package pd
 
 import (
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // taken is the content of the inbox at one moment.

@@ -10,11 +10,11 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"github.com/google/btree"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Machine is pd's replicated state: the order of the store, the directory of regions and stores,

@@ -8,10 +8,10 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // parseBootstrap reads lines "store 1 name" and "region 2 a..c 1,2,3"; "." is an open end.

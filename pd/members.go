@@ -3,10 +3,10 @@ package pd
 import (
 	"fmt"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Cluster is the member table; nil at level 1.

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // mergeLab is a machine in which regions 2 and 3 are to merge. Region 4 follows them.

@@ -5,10 +5,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // OracleConfig configures an Oracle.

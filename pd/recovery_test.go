@@ -3,9 +3,9 @@ package pd
 import (
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func (l mergeLab) run(cmd pdpb.Command, want pdpb.Refusal) *order.CutResult {

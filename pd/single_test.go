@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // TestSingle: replicas that apply one log agree, also one that begins from a state in the middle; only

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"sync/atomic"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

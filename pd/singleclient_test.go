@@ -5,10 +5,10 @@ import (
 	"slices"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

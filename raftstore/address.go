@@ -5,7 +5,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Address says on which store a replica lives. Replica ids are never reused, so an address never

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // catchUp is a replica that is receiving a snapshot, or the log that follows one. The leader keeps

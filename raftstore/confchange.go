@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/wal"
 )
 

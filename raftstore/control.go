@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/raftwire"
 )
 

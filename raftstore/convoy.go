@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/raftwire"
 )
 

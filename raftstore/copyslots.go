@@ -3,7 +3,7 @@ package raftstore
 import (
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // copySlots bounds a store's outgoing snapshots, and decides who gets a free slot: first the groups that have no quorum

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // TestParkedMachineKeepsItsGroup: while what a leader's machine detached runs, for several election

@@ -1,6 +1,6 @@
 package raftstore
 
-import "braid/raftstore/raftid"
+import "braid/internal/raftid"
 
 // Wake calls the machine's Work soon.
 func (s *Store) Wake(id raftid.GroupID) {

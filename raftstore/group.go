@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/standing"
 	"braid/raftstore/wal"
 )

@@ -4,7 +4,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // offerLagMax is how many entries a replica may lack that is offered the leadership: about as many as are on

@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Raft's progress says what a follower's log holds. It does not say whether the follower has state

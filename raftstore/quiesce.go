@@ -5,7 +5,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Sleep (B12), in order: a leader that for QuiesceTicks had nothing to do, whose followers all

@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.uber.org/zap"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // raftLogger gives raft's messages to the node's log. With many groups its everyday talk is for

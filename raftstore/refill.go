@@ -4,7 +4,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // refill obtains a snapshot for a replica that has the log and lost the state (D4). Raft would send none, because the

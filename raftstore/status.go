@@ -5,7 +5,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // GroupStatus is a replica's state at a glance.

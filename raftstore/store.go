@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Transport is what a store needs of the network. Package transport has the real one.

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // A store that is down takes the leaders of many groups with it. Raft would notice that in each group

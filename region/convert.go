@@ -3,7 +3,7 @@ package region
 import (
 	"fmt"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/region/regionpb"
 )
 

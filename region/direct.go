@@ -5,8 +5,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

@@ -8,10 +8,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/region/keycount"
 	"braid/region/regionpb"
-	"braid/router/stage"
 )
 
 // command is one evaluated request: what it does, and the answer that waits for its revision.

@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"braid/mvcc/etcdrule"
+	"braid/internal/etcdrule"
 )
 
 // tri is a truth value that may not be known yet.

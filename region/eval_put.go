@@ -3,7 +3,7 @@ package region
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/mvcc/etcdrule"
+	"braid/internal/etcdrule"
 	"braid/region/regionpb"
 )
 

@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/internal/etcdrule"
 	"braid/mvcc"
-	"braid/mvcc/etcdrule"
 	"braid/region/regionpb"
 )
 

@@ -5,10 +5,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
-	"braid/router/stage"
 )
 
 // proposal is an entry that was proposed here and whose clients wait (E6): keyed by index and

@@ -3,9 +3,9 @@ package region
 import (
 	"cmp"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 	"braid/region/keycount"
 	"braid/region/regionpb"

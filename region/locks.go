@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

@@ -9,11 +9,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/mvcc/mvccmem"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 	"braid/region/regionpb"
 )

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

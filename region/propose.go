@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/internal/stage"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/region/regionpb"
-	"braid/router/stage"
 )
 
 // proposeQueue evaluates queued requests into entries and proposes them, as far as limits allow.

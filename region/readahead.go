@@ -5,8 +5,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/etcdrule"
 	"braid/mvcc"
-	"braid/mvcc/etcdrule"
 )
 
 const (

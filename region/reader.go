@@ -5,11 +5,11 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/keycount"
 	"braid/region/regionpb"
-	"braid/router/stage"
 )
 
 // reader serves reads from the engine, on the caller's goroutine. It knows how far the replica has applied only from

@@ -7,9 +7,9 @@ import (
 
 	"go.etcd.io/raft/v3"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 // readIndexer batches requests to confirm the quorum. One ReadIndex is in flight at a time, and requests that

@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // TestConfirmLeader: only an answer to a question that this replica put as leader confirms its term.

@@ -29,12 +29,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/raftid"
+	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 	"braid/region/regionpb"
-	"braid/router/stage"
 )
 
 // Position is a replica's applied position (D1).

@@ -3,9 +3,9 @@ package region
 import (
 	"fmt"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 )
 

@@ -1,6 +1,6 @@
 package region
 
-import "braid/router/stage"
+import "braid/internal/stage"
 
 // enter moves the proposal's requests forward to a stage.
 func (p *proposal) enter(s stage.Stage) {

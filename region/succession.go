@@ -1,9 +1,9 @@
 package region
 
 import (
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

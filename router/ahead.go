@@ -9,11 +9,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/internal/budget"
+	"braid/internal/etcdrule"
 	"braid/mvcc"
-	"braid/mvcc/etcdrule"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
-	"braid/router/budget"
 )
 
 // ahead are single keys of one snapshot that a transaction will look at, read with one request for

@@ -5,8 +5,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/mvcc/etcdrule"
-	"braid/router/budget"
+	"braid/internal/budget"
+	"braid/internal/etcdrule"
 )
 
 // compares evaluates a list of compares in a snapshot, of which some keys are there; all must hold.

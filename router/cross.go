@@ -9,11 +9,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/budget"
+	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
-	"braid/router/budget"
-	"braid/router/stage"
 	"braid/router/txn"
 )
 

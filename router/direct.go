@@ -6,11 +6,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/raftid"
+	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
-	"braid/router/stage"
 	"braid/router/txn"
 )
 

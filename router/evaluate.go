@@ -10,10 +10,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/internal/budget"
+	"braid/internal/etcdrule"
 	"braid/mvcc"
-	"braid/mvcc/etcdrule"
 	"braid/region/regionpb"
-	"braid/router/budget"
 )
 
 // evaluation is a transaction over any number of regions, evaluated at one read point. If it may

@@ -5,10 +5,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/budget"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
-	"braid/router/budget"
 )
 
 // A transaction evaluates its ranges in turn. The first pages of their remote regions are read beforehand, with one call

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"sync"
 
+	"braid/internal/budget"
+	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
-	"braid/router/budget"
-	"braid/router/stage"
 )
 
 // Gets that share a read point wake together. Those of one region then share a request to it, which reads their keys

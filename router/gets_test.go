@@ -15,12 +15,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/budget"
+	"braid/internal/stage"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router"
-	"braid/router/budget"
 	"braid/router/routertest"
-	"braid/router/stage"
 )
 
 // gatherTime passes only once every goroutine of a test's bubble waits, so all gets that have begun meet.

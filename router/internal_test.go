@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"braid/mvcc/etcdrule"
+	"braid/internal/etcdrule"
 )
 
 // TestCollectorLetsGo compares a collector that cannot keep everything with a sort of everything.

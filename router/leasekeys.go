@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router/internal/coalesce"
-	"braid/router/stage"
 	"braid/router/txn"
 )
 

@@ -5,10 +5,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/internal/budget"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
-	"braid/router/budget"
 )
 
 // readCharged reads a page and charges it to an account, which may be nil.

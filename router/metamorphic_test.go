@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/etcdrule"
 	"braid/mvcc"
-	"braid/mvcc/etcdrule"
 	"braid/region/regionpb"
 	"braid/router"
 	"braid/router/routertest"

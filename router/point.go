@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 
+	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
-	"braid/router/stage"
 )
 
 // point is where a read looks: the cut through which replicas must be complete (0: whatever is

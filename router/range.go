@@ -7,9 +7,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/internal/budget"
+	"braid/internal/etcdrule"
 	"braid/mvcc"
-	"braid/mvcc/etcdrule"
-	"braid/router/budget"
 )
 
 // Range answers a range over any number of regions, at one revision. The response's header holds

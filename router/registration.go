@@ -7,10 +7,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/budget"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
-	"braid/router/budget"
 )
 
 // registerWorkers bounds the registrations that a transaction makes at a time. They share syncs and cuts, and the

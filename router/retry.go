@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"braid/router/stage"
+	"braid/internal/stage"
 )
 
 // backoff is the series of pauses between the attempts of one request: doubling from min to max,

@@ -15,11 +15,11 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/budget"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router"
-	"braid/router/budget"
 	"braid/router/routertest"
 )
 

@@ -8,10 +8,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/internal/budget"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
-	"braid/router/budget"
 )
 
 // view is one snapshot: reads of any regions through it agree with each other.

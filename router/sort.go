@@ -3,7 +3,7 @@ package router
 import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"braid/mvcc/etcdrule"
+	"braid/internal/etcdrule"
 )
 
 // A sorted and limited range has to see all keys, but need not keep them. Up to these bounds they

@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/budget"
 	"braid/mvcc"
 	"braid/region/regionpb"
-	"braid/router/budget"
 )
 
 // chunkKeys is the number of keys in the first chunk of a stream, as in etcd.

@@ -9,8 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/budget"
 	"braid/router"
-	"braid/router/budget"
 	"braid/router/routertest"
 )
 

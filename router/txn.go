@@ -8,8 +8,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/budget"
 	"braid/region/regionpb"
-	"braid/router/budget"
 )
 
 // Txn executes a transaction. One that cannot write is evaluated at a read point, over any number

@@ -29,7 +29,7 @@ import (
 	"braid/cmd/internal/backup/changes"
 	"braid/cmd/internal/base/endpoint"
 	"braid/cmd/internal/base/trust"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/tools/bench"
 	"braid/cmd/internal/tools/cli"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/tools/cli"
 	"braid/cmd/internal/tools/cluster"
 )

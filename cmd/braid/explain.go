@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 func explainCommand(f *clientFlags) *cobra.Command {

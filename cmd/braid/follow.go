@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 const (

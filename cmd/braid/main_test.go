@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server"
-	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/tools/cluster"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/admin/adminpb"
 )
 
 func mergeCommand(f *clientFlags) *cobra.Command {

@@ -13,8 +13,8 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/notation"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/admin/adminpb"
 )
 
 func moveCommand(f *clientFlags) *cobra.Command {

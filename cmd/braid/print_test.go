@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 // Scripts split the rows at spaces, and were written for release 0.3.

@@ -15,7 +15,7 @@ import (
 
 	"braid/cmd/internal/recovery/online/onlineclient"
 	"braid/cmd/internal/recovery/online/onlinepb"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/pd/pdpb"
 )
 

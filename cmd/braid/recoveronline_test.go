@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/recovery/online/onlinepb"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 // lossy has one region that would lose writes, until a request commits. It refuses every login.

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/pd/membership"
 )
 

@@ -26,8 +26,8 @@ import (
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/usageview"
 	"braid/cmd/internal/tools/cli"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func restoreCommand() *cobra.Command {

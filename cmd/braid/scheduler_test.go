@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 func TestSchedulerOutput(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/standby/promote"
-	"braid/cmd/internal/server/standby/standbypb"
 )
 
 func standbyCommand() *cobra.Command {

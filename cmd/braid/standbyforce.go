@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"braid/cmd/internal/recovery"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/cmd/internal/server/diagnose/doctor"
-	"braid/cmd/internal/server/standby/standbypb"
 )
 
 func (p *promotion) runForced(ctx context.Context, out io.Writer) error {

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/cmd/internal/server/standby/promote"
-	"braid/cmd/internal/server/standby/standbypb"
 	"braid/pd/pdpb"
 )
 

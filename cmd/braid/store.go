@@ -10,11 +10,11 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/server/admin/clustersize"
 	"braid/cmd/internal/server/admin/copying"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 func storeCommand() *cobra.Command {

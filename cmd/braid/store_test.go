@@ -11,11 +11,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 // replay is a server that shows the next of its views at each inspection, and stays at the last.

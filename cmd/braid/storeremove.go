@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/tools/reshape"
 )
 

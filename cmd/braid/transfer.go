@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 // transferRetryInterval is when a transfer is requested again. Raft abandons one after an election timeout.

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 // abandoning accepts the first transfer of PD's leadership without carrying it out.

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // movesMax bounds the unfinished moves, because the table travels whole. Further moves are refused.

@@ -1,8 +1,8 @@
 package membership
 
 import (
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // convert gives the placement group the one region's peers (V3). The planner then brings both to N1's counts.

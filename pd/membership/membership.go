@@ -9,9 +9,9 @@ import (
 	"iter"
 	"math"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // pdVotersMin is the size of the placement group when regions have fewer replicas: every request depends on it.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // testDirectory has the voters 1 to 4, the learner 5 that never started, and the removed member 9.

@@ -3,9 +3,9 @@ package membership
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 const (

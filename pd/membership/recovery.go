@@ -3,9 +3,9 @@ package membership
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Recover returns the table after a recovery: its lost members are leaving, and its regions neither move nor merge.

@@ -1,9 +1,9 @@
 package membership
 
 import (
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // ValidReplicas reports whether an operator may choose r as the replica setting.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // HealthInterval is how long a member must have been connected to count as healthy, as in etcd.

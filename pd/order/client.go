@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Member is the pd member of the client's own store; pd.Replica implements it. Nothing blocks.

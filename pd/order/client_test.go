@@ -3,9 +3,9 @@ package order
 import (
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // calls is a Net whose calls wait for the test to answer them.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // ClientOptions configure a ClientCore; zero durations and limits mean the default. Times are

@@ -9,9 +9,9 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func (r *Request) testString() string {

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // with changes the core under the lock, and then does what it asks for without the lock.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Two goroutines can build reports at the same time, and only one request may be in flight.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Frame takes a frame, moves the regions' states to its mark, and returns the items to deliver, in

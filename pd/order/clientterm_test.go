@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // A member tells of term 3, and crashes before it has synced it. The others then elect a leader in term 2.

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // deliveredAt is a replica that looks at the client's marks while items are handed to it: it may

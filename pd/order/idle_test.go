@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func TestIdleRegionsAreWoken(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // TestOnlyWhoWasSentItemsIsAsked: replicas are asked what they want after items were sent to them,

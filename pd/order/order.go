@@ -25,7 +25,7 @@ import (
 	"errors"
 	"fmt"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Errors of the oracle. All of them leave it to the caller whether to try again.

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"strings"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Method numbers the requests that a pd member answers; the transport gives 1-31 to this package.

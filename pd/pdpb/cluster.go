@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 )
 
 // Level is the cluster version: the formats and messages that members may use (V1).

@@ -6,9 +6,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb/clusterpb"
-	"braid/raftstore/raftid"
 )
 
 // The types of cluster.go and peers.go are encoded as Protocol Buffers behind a length, so that they can be

@@ -7,8 +7,8 @@ import (
 	"fmt"
 
 	"braid/internal/cursor"
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 )
 
 // Every encoding here is: one version byte, then the fields in declaration order. Unsigned

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Merge is a request to replace two adjacent regions by a new one.

@@ -8,8 +8,8 @@ import (
 	"math"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 )
 
 // RegionID names a region; it is also the id of the region's raft group.

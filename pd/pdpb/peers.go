@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Role is a replica's part in its group's configuration.

@@ -3,9 +3,9 @@ package pdpb
 import (
 	"encoding/binary"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb/clusterpb"
-	"braid/raftstore/raftid"
 )
 
 // Source says which state a recovered region starts from.

@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 func TestInspectionRoundTrip(t *testing.T) {

@@ -3,7 +3,7 @@ package pdpb
 import (
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Indispensable returns the running voters of which each would take the quorum with it, if a failure is the cause. It

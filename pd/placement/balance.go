@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // targetsMax bounds the targets that are considered for one source.

@@ -3,9 +3,9 @@ package placement
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 const (

@@ -1,6 +1,6 @@
 package placement
 
-import "braid/raftstore/raftid"
+import "braid/internal/raftid"
 
 const (
 	// fullCopyBytes take half a second at the default snapshot rate. The steps around a smaller copy take longer than

@@ -4,8 +4,8 @@ import (
 	"math"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 )
 
 // clientDemand makes half of a store's client load from watches, and adds up to 15% of noise.

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 var loopSeeds = flag.Uint64("loop.seeds", 1, "runs of each case of the closed-loop simulation")

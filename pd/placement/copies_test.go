@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 var copiesLong = flag.Bool("copies.long", false, "run the tests of copies at every size and seed")

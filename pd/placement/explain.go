@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Status is the scheduler's state as of its last tick.

@@ -3,8 +3,8 @@ package placement
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // LeaderMove returns the move that gives a store a vote in the placement group, so that it can lead it. It replaces

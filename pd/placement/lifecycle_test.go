@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // excessMax is how much a change of members may copy, against the least possible.

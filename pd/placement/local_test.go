@@ -3,8 +3,8 @@ package placement
 import (
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func founders(n int) (stores []pdpb.Store) {

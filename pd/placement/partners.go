@@ -3,7 +3,7 @@ package placement
 import (
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // partnerBand is how far above its share a store may get because it is a partner already. It is narrower than

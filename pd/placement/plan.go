@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 const (

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Check returns an error that wraps a pdpb.Refusal if the table refuses a command, or if Plan could not complete

@@ -3,10 +3,10 @@ package placement
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // View is the cluster as one member sees it. Check needs a directory with a member table.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // mergeStall is how long a merge may make no progress before it is cancelled (K3). Its regions take writes

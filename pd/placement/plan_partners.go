@@ -1,8 +1,8 @@
 package placement
 
 import (
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // partnerChoices prefers existing partners for the voters that the planner chooses itself in one round: for drains,

@@ -1,8 +1,8 @@
 package placement
 
 import (
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // installTicks is how long a learner may install a snapshot, of which it reports no progress. The limit is only for a

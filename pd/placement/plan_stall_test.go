@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // fillingWorld has requested moves of two regions that store 1 leads. Their learners report what progress returns.

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // model executes plans on descriptors alone. Stores are numbered from 1.

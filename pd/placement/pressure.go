@@ -3,8 +3,8 @@ package placement
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 )
 
 const (

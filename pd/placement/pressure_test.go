@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 )
 
 func TestSaturatedStoreTakesNoLeadersFromALessBusyOne(t *testing.T) {

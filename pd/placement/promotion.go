@@ -3,9 +3,9 @@ package placement
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // shortage is a group that lacks voters, and its goal.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 	"braid/region/load"
 	"braid/region/regionpb"
 )

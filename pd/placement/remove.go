@@ -3,10 +3,10 @@ package placement
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // CheckRemovals is Check for the removal of several members together. It leaves disk space to Memory.Room.

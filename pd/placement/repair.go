@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 const reasonRepair = "repair"

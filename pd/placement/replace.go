@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // replacedSuffix frees the peer URLs of a dead member for its replacement, because the table takes each URL only once.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // checkResize applies N7 to the layout in which the replica setting has changed from previous.

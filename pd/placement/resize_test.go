@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func setting(r int) pdpb.Command { return pdpb.Command{Kind: pdpb.SetReplicas, Replicas: r} }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 var restSeeds = flag.Uint64("rest.seeds", 12, "clusters in TestEveryIdleClusterComesToRest")

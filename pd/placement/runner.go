@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 )
 
 // requestsMax bounds the requests in flight. The rest are dropped, and planned again.

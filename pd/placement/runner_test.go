@@ -3,10 +3,10 @@ package placement
 import (
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 )
 
 func TestRunnerRepeatsOnlyCompletedRequests(t *testing.T) {

@@ -3,9 +3,9 @@ package placement
 import (
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // scheduler decides what should change of its own accord, and records that as operators. The planner takes the

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 )
 
 const first = raftid.FirstRegion

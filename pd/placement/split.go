@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 )
 
 // Split asks a store with a replica to split a region. The response goes to Memory.ObserveSplit.

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/standing"
 )
 

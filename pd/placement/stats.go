@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 )
 
 // StatsPoll asks a store for its statistics. The response goes to Memory.ObserveStats.

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
 )
 
 // world simulates placement: descriptors, sizes and noisy load, without Raft or data. Store 1 leads pd.

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
-	"braid/raftstore/raftid"
 )
 
 // crowding returns how many of a region's voters, except one, are in a store's zone.

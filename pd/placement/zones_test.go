@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // zonedLife has a store for each letter of zones, in that zone, and starts without regard to them.

@@ -3,9 +3,9 @@ package recovery
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 // Configs returns the Raft configurations for a store's inspection. status describes the store's groups.

@@ -5,9 +5,9 @@ import (
 	"reflect"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 func TestConfigsAreThoseOfReplicasWithState(t *testing.T) {

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Plan is what a recovery would do.

@@ -14,9 +14,9 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // ErrWait is wrapped by the errors of a round that a later round may not have.

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func group(id pdpb.RegionID, span mvcc.Span, stores ...raftid.StoreID) pdpb.Descriptor {

@@ -6,8 +6,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/raftstore/raftcheck"
-	"braid/raftstore/raftid"
 	"braid/raftstore/raftmem"
 	"braid/raftstore/wal"
 )

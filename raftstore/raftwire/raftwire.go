@@ -19,7 +19,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/internal/cursor"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Version is the first byte of every batch and snapshot header.

@@ -3,9 +3,9 @@ package reconfig
 import (
 	"fmt"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 // copyLagMax is how many entries a copy may be behind: several times what is in flight under load,

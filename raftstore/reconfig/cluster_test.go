@@ -10,10 +10,10 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftcheck"
-	"braid/raftstore/raftid"
 	"braid/raftstore/raftmem"
 	"braid/raftstore/raftmem/memcheck"
 	"braid/raftstore/wal"

@@ -10,9 +10,9 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 func wantErr(t *testing.T, got, want error) {

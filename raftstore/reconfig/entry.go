@@ -5,9 +5,9 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 // ConfState returns the raft configuration that a descriptor stands for.

@@ -3,9 +3,9 @@ package reconfig
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 const holdTicks = 30

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"testing/cryptotest"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 var seeds = flag.Uint64("seeds", 80, "number of schedules that TestRandomChanges runs")

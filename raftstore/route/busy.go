@@ -1,6 +1,6 @@
 package route
 
-import "braid/raftstore/raftid"
+import "braid/internal/raftid"
 
 // A store that is short of CPU pauses on all of its connections at once. That looks like a failed link, but a detour
 // ends at the same store, and costs it more CPU.

@@ -1,6 +1,6 @@
 package route
 
-import "braid/raftstore/raftid"
+import "braid/internal/raftid"
 
 // A store probes each peer every two ticks. In full probing, each probe asks for a response, and pings test a second
 // connection. On a steady link, cheaper evidence replaces both:

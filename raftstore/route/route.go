@@ -12,7 +12,7 @@ import (
 	"fmt"
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Route is a path to a peer. The zero value is a connection that this store opens to the peer.

@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // mesh is a cluster of tables. dials[a][b] says that a can open a connection to b.

@@ -3,7 +3,7 @@ package standing
 import (
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Voter is what a replica knows of one voter of its group.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // SampleInterval is how often a Judge expects Facts.

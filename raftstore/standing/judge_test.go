@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 const rest = 10 * time.Minute

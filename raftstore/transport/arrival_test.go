@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/route"
 	"braid/raftstore/transport/transporttest"
 )

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // A message of the request stream is a version byte and then items: kind byte, uvarint id, then

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // scriptedStream is a client or server stream that receives fixed messages.

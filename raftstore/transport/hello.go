@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // protocolVersion is what both ends of a stream must speak.

@@ -11,7 +11,7 @@ import (
 	grpcpeer "google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // A Gatekeeper exchanges one request and response with a peer before each stream's handshake. The caller need

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // methodLeave is the transport's own call: the caller is about to stop.

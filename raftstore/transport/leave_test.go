@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 func TestLeaveWaitsForWritesAndStopsNewOnes(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 func TestSnapshotMetrics(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Pings travel in order with Raft's entries, so they show what probes cannot: that a peer is far away, or that data to

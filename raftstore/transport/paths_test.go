@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/standing"
 )
 

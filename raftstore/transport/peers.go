@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 func (t *Transport) peer(id raftid.StoreID) *peer { return (*t.peers.Load())[id] }

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 func serveEcho(_ int, tr *Transport) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"braid/internal/cursor"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/route"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/route"
 	"braid/raftstore/transport/transporttest"
 )

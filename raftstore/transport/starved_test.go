@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // starveNetwork keeps the only processor's local run queue occupied, as a saturated node's goroutines do. Timers still

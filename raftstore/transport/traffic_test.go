@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/route"
 )
 

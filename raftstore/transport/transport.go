@@ -36,7 +36,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/credentials"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/route"
 	"braid/raftstore/standing"
 )

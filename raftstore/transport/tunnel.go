@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/route"
 )
 

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/internal/cursor"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // A payload is a sequence of records:

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/wal"
 	"braid/raftstore/wal/walmem"
 )

@@ -15,7 +15,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // ErrInUse says that another process has the log's directory open.

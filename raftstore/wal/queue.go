@@ -3,7 +3,7 @@ package wal
 import (
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // item is a record on its way to the disk.

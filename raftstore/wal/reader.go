@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Reader gives offline tools access to a log without changing its files.

@@ -3,7 +3,7 @@ package wal
 import (
 	"go.etcd.io/raft/v3/raftpb"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Position is an entry's place in a raft log.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // rewrite carries what a group still has in the log's oldest segment to the head. Every part is

@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

@@ -1,6 +1,6 @@
 package host
 
-import "braid/raftstore/raftid"
+import "braid/internal/raftid"
 
 // Self returns the id of the replica in its group.
 func (r *Replica) Self() raftid.ReplicaID { return r.self }

@@ -5,11 +5,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
+	"braid/internal/stage"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
-	"braid/router/stage"
 )
 
 // Handler answers a call from another store. It does not block.

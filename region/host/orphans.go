@@ -3,8 +3,8 @@ package host
 import (
 	"encoding/binary"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // An orphan is a log with entries that Start finds without state, usually because a crash lost an unflushed

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/budget"
+	"braid/internal/raftid"
 	"braid/region/regionpb"
-	"braid/router/budget"
 )
 
 const (

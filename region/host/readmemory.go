@@ -6,9 +6,9 @@ import (
 	"math"
 	"sync"
 
-	"braid/raftstore/raftid"
+	"braid/internal/budget"
+	"braid/internal/raftid"
 	"braid/region/regionpb"
-	"braid/router/budget"
 )
 
 // ReadMemory admits the responses to other stores' reads. Each store has a pool of its own, so that

@@ -3,9 +3,9 @@ package host
 import (
 	"sync/atomic"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/load"
 )

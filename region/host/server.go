@@ -5,12 +5,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/raftid"
+	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/regionpb"
-	"braid/router/stage"
 )
 
 // Server executes region requests on a host's replicas, for the local router and, through Handlers,

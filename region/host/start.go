@@ -7,9 +7,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/regionpb"
 )

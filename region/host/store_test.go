@@ -10,11 +10,11 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/mvcc/mvccmem"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/raftmem"
 	"braid/region"
 	"braid/region/regionpb"

@@ -3,7 +3,7 @@ package host
 import (
 	"fmt"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // CheckTransfer returns an error if a group's leader must refuse a transfer that the scheduler or an administrator

@@ -3,10 +3,10 @@ package host
 import (
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/regionpb"
 )

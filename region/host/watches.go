@@ -1,9 +1,9 @@
 package host
 
 import (
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region"
 )
 

@@ -10,8 +10,8 @@ package pin
 import (
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 )
 
 // Report is the outcome of polling one member.

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Table holds a store's pins, and decides from polls of the other members how far the store may collect. It has no

@@ -1,9 +1,9 @@
 package regionpb
 
 import (
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Predecessor is the last leader of some keys before a new one: no leader between the two served them (L8).

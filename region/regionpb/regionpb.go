@@ -9,9 +9,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // CreateKind says how a replica finds the create revision of a put (C8).

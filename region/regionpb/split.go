@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // SplitRequest asks a region's leader to give the keys from Key on to a new region.

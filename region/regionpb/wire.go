@@ -7,9 +7,9 @@ import (
 	"math/bits"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // ErrCorrupt says that bytes are not what this package writes: damage, or a newer version's.

@@ -8,9 +8,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/router"
 )

@@ -7,9 +7,9 @@ import (
 	"iter"
 	"slices"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/router"
 )

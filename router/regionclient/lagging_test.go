@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

@@ -10,9 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/router"
 	"braid/router/routertest"

@@ -6,10 +6,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 )
 

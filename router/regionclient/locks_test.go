@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/region/regionpb"
 )
 

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
 )

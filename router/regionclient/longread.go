@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"braid/internal/rpcid"
 	"braid/mvcc"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/router"
 )

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/router"
 )

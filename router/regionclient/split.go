@@ -7,8 +7,8 @@ import (
 	"sort"
 	"time"
 
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/router"
 )

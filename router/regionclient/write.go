@@ -7,12 +7,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/budget"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
+	"braid/internal/stage"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
-	"braid/router/budget"
-	"braid/router/stage"
 )
 
 type result[T any] struct {

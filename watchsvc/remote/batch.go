@@ -9,9 +9,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/watchsvc"
 )

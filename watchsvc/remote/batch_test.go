@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/watchsvc"
 )
 

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/watchsvc"
 )

@@ -11,9 +11,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/watchsvc"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/klauspost/compress/s2"
 	"google.golang.org/protobuf/proto"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/watchsvc/internal/keyset"
 	"braid/watchsvc/remote/remotepb"
 )

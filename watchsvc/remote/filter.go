@@ -8,9 +8,9 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/watchsvc"
 	"braid/watchsvc/internal/keyset"
 	"braid/watchsvc/remote/remotepb"

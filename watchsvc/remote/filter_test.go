@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/watchsvc"
 )
 

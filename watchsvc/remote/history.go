@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sort"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 )
 
 // History reads past events and previous values for the hub, each from the local replica or from another store. It

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/rpcid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/rpcid"
 )
 
 // After a merge, every store has one segment again, and live events need no history reads.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 	"braid/watchsvc"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"braid/raftstore/rpcid"
+	"braid/internal/rpcid"
 	"braid/watchsvc"
 )
 

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/watchsvc"
 )

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 )
 
 // Run calls Step until ctx ends, then waits for the calls it started.

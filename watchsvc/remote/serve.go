@@ -6,9 +6,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/rpcid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/rpcid"
 	"braid/watchsvc/internal/keyset"
 	"braid/watchsvc/remote/remotepb"
 )

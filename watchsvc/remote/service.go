@@ -36,9 +36,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/watchsvc"
 )
 

@@ -3,8 +3,8 @@ package remote
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // pick returns a live remote voter of a region, or 0. The search begins skip places after the

@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 	"braid/watchsvc"
 )
 

@@ -6,9 +6,9 @@ import (
 	"sort"
 	"sync/atomic"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/watchsvc"
 )

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 const (

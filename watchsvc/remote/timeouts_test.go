@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 )
 
 func TestTimeoutsAdaptToASlowStore(t *testing.T) {

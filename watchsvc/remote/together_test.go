@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/rpcid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/rpcid"
 	"braid/watchsvc"
 )
 

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region"
 )

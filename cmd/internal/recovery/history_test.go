@@ -5,11 +5,11 @@ import (
 	"testing"
 
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region"
 )

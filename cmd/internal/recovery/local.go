@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"braid/cmd/internal/recovery/survivorpb"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"

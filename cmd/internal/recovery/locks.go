@@ -3,7 +3,7 @@ package recovery
 import (
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // LeaseNotice belongs in every report of lost writes.

@@ -4,10 +4,10 @@ import (
 	"strings"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

@@ -10,11 +10,11 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/cmd/internal/recovery/survivorpb"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region"
 	"braid/region/regionpb"
 )

@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func TestLeasesAreRetiredUnlessNothingIsLost(t *testing.T) {

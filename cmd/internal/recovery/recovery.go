@@ -24,15 +24,15 @@ import (
 	"time"
 
 	"braid/cmd/internal/backup"
+	"braid/cmd/internal/backup/raise"
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
-	"braid/cmd/internal/recovery/raise"
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/gateway/auth"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 )
 

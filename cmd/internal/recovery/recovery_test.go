@@ -15,12 +15,12 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region"
 	"braid/region/regionpb"

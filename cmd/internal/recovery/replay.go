@@ -9,9 +9,9 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/pd"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region"
 	"braid/region/regionpb"

@@ -9,11 +9,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/internal/raftid"
 	"braid/mvcc/engine"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region"
 )

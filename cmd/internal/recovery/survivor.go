@@ -10,10 +10,10 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/corruption/repair"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region"
 )

@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/cmd/internal/recovery/raise"
+	"braid/cmd/internal/backup/raise"
 	"braid/mvcc"
 )
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 // ErrUnsupported reports an endpoint whose release is too old, or unknown. Before 3.5.8, etcd reports progress ahead of

@@ -8,9 +8,9 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/backup/changes"
+	"braid/cmd/internal/backup/raise"
 	"braid/cmd/internal/backup/repository"
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/recovery/raise"
 	"braid/mvcc"
 )
 

@@ -22,8 +22,8 @@ import (
 	"braid/cmd/internal/backup/snapfile"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/notation"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Import converts the etcd files in a data directory, and writes the result beside them.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"braid/cmd/internal/backup/raise"
 	"braid/cmd/internal/base/disk/datadir"
-	"braid/cmd/internal/recovery/raise"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )

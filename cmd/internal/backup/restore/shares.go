@@ -7,9 +7,9 @@ import (
 
 	"braid/cmd/internal/backup"
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 // recordOverheadBytes is about what a key takes on disk beyond its part of a backup's compressed file.

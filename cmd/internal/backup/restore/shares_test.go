@@ -10,9 +10,9 @@ import (
 	"braid/cmd/internal/backup"
 	"braid/cmd/internal/backup/backuppb"
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 func foundersOf(n int) (founders []pdpb.Store) {

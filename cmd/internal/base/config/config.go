@@ -26,8 +26,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/base/autocompact"
 	"braid/cmd/internal/base/trust"
-	"braid/cmd/internal/server/autocompact"
 )
 
 // States of --initial-cluster-state.

@@ -18,13 +18,13 @@ import (
 
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/corruption/integrity/integritypb"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/mvcc/engine"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/host"
 )
 

@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/base/task"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // departurePauses is for how many RetryPauses a comparison decides on the repeated requests for one step.

@@ -13,9 +13,9 @@ import (
 
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/corruption/integrity/integritypb"
-	"braid/cmd/internal/server/peercall/peercalltest"
+	"braid/cmd/internal/rpc/peercall/peercalltest"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 type fixedOrder struct{ Order }

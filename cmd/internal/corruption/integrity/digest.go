@@ -11,9 +11,9 @@ import (
 
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/corruption/integrity/integritypb"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

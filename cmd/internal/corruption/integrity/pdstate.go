@@ -14,10 +14,10 @@ import (
 
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/corruption/integrity/integritypb"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/order"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 // pdCheckPauses is how many RetryPauses lie between two comparisons of PD's state, which read only memory.

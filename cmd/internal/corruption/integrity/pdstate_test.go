@@ -8,10 +8,10 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/corruption/integrity/integritypb"
-	"braid/cmd/internal/server/peercall/peercalltest"
+	"braid/cmd/internal/rpc/peercall/peercalltest"
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // pdCopy reads a permission, the fence, a region's epoch and the version, one character each.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"braid/cmd/internal/corruption/integrity/integritypb"
-	"braid/cmd/internal/server/peercall"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 )
 
 const (

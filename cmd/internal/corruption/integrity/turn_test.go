@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"braid/cmd/internal/server/peercall/peercalltest"
+	"braid/cmd/internal/rpc/peercall/peercalltest"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func TestOneMemberRepairsAtATime(t *testing.T) {

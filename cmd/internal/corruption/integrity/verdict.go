@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"braid/cmd/internal/corruption/integrity/integritypb"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // digests are the responses to one request. Replicas that could not respond are absent.

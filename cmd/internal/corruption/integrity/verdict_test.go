@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"braid/cmd/internal/corruption/integrity/integritypb"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // responses reads a word per store: the hash of the versions, then optionally that of the records and the item. - is

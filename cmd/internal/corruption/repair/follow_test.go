@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // peers have copies of the regions whose ids are in intact, and vouch for them unless they are releasing.

@@ -9,8 +9,8 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/testonly/mounttest"
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 )
 
 // Another program takes all free space before the record, the new engine and the copy are written.

@@ -20,10 +20,10 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/disk/dirhandle"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/host"
 	"braid/region/regionpb"
 )

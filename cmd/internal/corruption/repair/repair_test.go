@@ -11,10 +11,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region"
 )
 

@@ -14,10 +14,10 @@ import (
 
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/corruption/integrity"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/host"
 )
 

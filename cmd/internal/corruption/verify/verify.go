@@ -11,9 +11,9 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/corruption/repair"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/mvcc/engine"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region/regionpb"
 )

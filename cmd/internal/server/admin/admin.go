@@ -13,15 +13,15 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/server/admin/adminpb"
-	"braid/cmd/internal/server/oracle"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/cmd/internal/rpc/oracle"
+	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/store"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 	"braid/region/host"
 )
 

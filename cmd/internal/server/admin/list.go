@@ -10,11 +10,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/server/admin/adminpb"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"braid/cmd/internal/server/admin/clustersize"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // sizeTimeout is how long a member that hangs can delay a scrape.

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"slices"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 // States of a store that is being drained.

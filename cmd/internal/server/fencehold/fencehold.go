@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"braid/cmd/internal/server/peercall/peercalltest"
-	"braid/raftstore/raftid"
+	"braid/cmd/internal/rpc/peercall/peercalltest"
+	"braid/internal/raftid"
 )
 
 // pair returns two members. It registers both handlers before a hold can be announced.

@@ -22,16 +22,16 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/base/task"
+	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/limit/limitpb"
-	"braid/cmd/internal/server/peercall"
 	"braid/cmd/internal/server/usage"
 	"braid/cmd/internal/server/usage/usagepb"
 	"braid/gateway"
 	"braid/gateway/admission"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/leasesvc"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 const (

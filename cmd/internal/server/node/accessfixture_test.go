@@ -40,7 +40,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/server/oracle"
+	"braid/cmd/internal/rpc/oracle"
 	"braid/gateway"
 	"braid/gateway/auth"
 	"braid/pd/pdpb"

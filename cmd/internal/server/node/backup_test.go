@@ -22,9 +22,9 @@ import (
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/host"
 	"braid/region/pin"
 )

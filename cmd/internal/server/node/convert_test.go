@@ -19,9 +19,9 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func (n *testNode) convert() {

@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/base/config"
+	"braid/internal/raftid"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 // TestCleanStopHandsOver: a node that stops gives its groups away first: they have a new leader when

@@ -14,11 +14,11 @@ import (
 
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/rpc/oracle"
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/peering"
-	"braid/cmd/internal/server/oracle"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 	"braid/region/host"
 )

@@ -15,9 +15,9 @@ import (
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission"
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 )
 

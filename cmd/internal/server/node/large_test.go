@@ -15,11 +15,11 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/server/admin"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/regionpb"
 )

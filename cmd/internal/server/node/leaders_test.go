@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 // ledAt counts the regions that each node leads.

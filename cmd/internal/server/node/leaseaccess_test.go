@@ -14,9 +14,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/gateway"
+	"braid/internal/raftid"
 	"braid/leasesvc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
 	"braid/router/regionclient"

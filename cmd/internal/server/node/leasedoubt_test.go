@@ -10,10 +10,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/server/store"
+	"braid/internal/raftid"
 	"braid/leasesvc"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
 	"braid/router/regionclient"

@@ -15,8 +15,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
 )

@@ -9,7 +9,7 @@ import (
 
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/diagnose/tracing"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // leaderLogPoll is how often PD's leader is sampled for the log.

@@ -6,10 +6,10 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/server/member/members"
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 func (n *Node) openMembership() {

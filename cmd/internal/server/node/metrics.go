@@ -8,12 +8,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"braid/gateway"
+	"braid/internal/raftid"
 	"braid/mvcc/engine"
 	"braid/pd"
 	"braid/pd/early"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 )
 

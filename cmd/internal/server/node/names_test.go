@@ -18,8 +18,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap/zaptest/observer"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // peerName stands for a member's DNS name: each new connection goes to the node that it points to at that time.

@@ -15,12 +15,12 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/recovery"
+	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/member/peering"
-	"braid/cmd/internal/server/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/raftstore/transport"
 )
 

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/config"
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // TestReplaceAllPDVoters drains pd's five voters under writes while another node is down. That node then

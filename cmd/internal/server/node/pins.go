@@ -6,9 +6,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/server/peercall"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/region/pin"
 )
 

@@ -18,7 +18,7 @@ import (
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/tools/freeport"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // httpStatus returns the status of a page, or 0 and the error.

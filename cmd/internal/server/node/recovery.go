@@ -6,7 +6,7 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/recovery"
 	"braid/cmd/internal/server/member/peering"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/router"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 func TestConcurrentRemovalsOfAllMembersEnd(t *testing.T) {

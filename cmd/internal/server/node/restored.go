@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/backup/etcddir"
+	"braid/cmd/internal/backup/raise"
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
-	"braid/cmd/internal/recovery/raise"
 )
 
 // mayListMembers reports whether dir may make the cluster flags irrelevant. If it does not, a first start checks them.

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // snapshotMetrics registers etcd's series for one direction of snapshots, and returns the transport's hook for them.

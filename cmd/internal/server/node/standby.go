@@ -12,8 +12,8 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/standby"
 	"braid/gateway/auth"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // prepareStandby makes the empty, locked data directory of a founder that of a standby. It refuses one with other data.

@@ -16,9 +16,9 @@ import (
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/recovery"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/cmd/internal/server/standby"
-	"braid/cmd/internal/server/standby/standbypb"
 	"braid/mvcc"
 	"braid/region/regionpb"
 )

@@ -8,7 +8,7 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/standing"
 )
 

@@ -23,8 +23,8 @@ import (
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/peering"
 	"braid/cmd/internal/server/store"
+	"braid/internal/raftid"
 	"braid/mvcc/engine"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 )
 

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/diagnose/statuspage"

@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
 )
 
 func FuzzTokenCodecs(f *testing.F) {

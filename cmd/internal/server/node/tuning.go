@@ -7,10 +7,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"braid/cmd/internal/base/disk/diskspace"
+	"braid/cmd/internal/rpc/oracle"
 	"braid/cmd/internal/server/diagnose/health"
 	"braid/cmd/internal/server/listeners"
 	"braid/cmd/internal/server/member/admission"
-	"braid/cmd/internal/server/oracle"
 	"braid/cmd/internal/server/store"
 	"braid/gateway"
 	"braid/gateway/auth"

@@ -19,10 +19,10 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/server/store"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport/transporttest"
 	"braid/region/regionpb"
 )

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"time"
 
+	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/fencehold"
-	"braid/cmd/internal/server/peercall"
 	"braid/gateway/auth"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 const (

@@ -18,12 +18,12 @@ import (
 
 	"braid/cmd/internal/backup/changes"
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/peercall"
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/gateway/auth"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 const (

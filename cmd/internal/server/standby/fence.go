@@ -15,7 +15,7 @@ import (
 
 	"braid/cmd/internal/backup/changes"
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 )
 
 // The fence is a CORRUPT alarm on the source, which is replicated and stops writes, compaction and lease expiry.

@@ -16,7 +16,7 @@ import (
 
 	"braid/cmd/internal/backup/changes"
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"

@@ -14,9 +14,9 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/backup/changes"
+	"braid/cmd/internal/backup/raise"
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/recovery/raise"
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )

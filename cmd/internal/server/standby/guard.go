@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/backup/backuppb"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/cmd/internal/server/limit/limitpb"
-	"braid/cmd/internal/server/standby/standbypb"
 	"braid/cmd/internal/server/usage"
 	"braid/cmd/internal/server/usage/usagepb"
 	"braid/gateway/auth"

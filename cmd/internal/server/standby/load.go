@@ -15,7 +15,7 @@ import (
 	"braid/cmd/internal/backup/changes"
 	"braid/cmd/internal/backup/snapfile"
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/mvcc"
 )
 

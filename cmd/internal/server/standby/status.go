@@ -10,9 +10,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/peercall"
-	"braid/cmd/internal/server/standby/standbypb"
-	"braid/raftstore/rpcid"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/cmd/internal/rpc/standbypb"
+	"braid/internal/rpcid"
 )
 
 var statusCall = peercall.Method[peercall.None, *standbypb.StatusResponse]{

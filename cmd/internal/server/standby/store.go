@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/pd/pdpb"

@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/backup/changes"
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region"

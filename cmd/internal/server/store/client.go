@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 
-	"braid/cmd/internal/server/oracle"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/oracle"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 	"braid/region/host"
 	"braid/router/regionclient"

@@ -12,8 +12,8 @@ import (
 
 	"braid/cmd/internal/base/disk/diskwatch"
 	"braid/cmd/internal/base/resources"
-	"braid/cmd/internal/server/oracle"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/oracle"
+	"braid/cmd/internal/rpc/peercall"
 	"braid/gateway"
 	"braid/mvcc"
 	"braid/mvcc/engine"

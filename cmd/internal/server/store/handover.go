@@ -6,9 +6,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 const handOverPoll = 5 * time.Millisecond

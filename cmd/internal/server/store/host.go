@@ -9,12 +9,12 @@ import (
 	"go.uber.org/zap"
 
 	"braid/gateway"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/host"
 )

@@ -8,10 +8,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 	"braid/raftstore/standing"
 	"braid/region/host"
 )

@@ -6,10 +6,10 @@ import (
 
 	"braid/cmd/internal/base/disk/spaceclaim"
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/admin/adminpb"
-	"braid/cmd/internal/server/peercall"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 )
 
 // peerDisksEvery lets a node hear from its peers between the warning about a slow disk and the stall threshold.

@@ -7,9 +7,9 @@ import (
 
 	"braid/cmd/internal/base/disk/diskspace"
 	"braid/cmd/internal/base/disk/spaceclaim"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // spaceClaims are the claims on this node's disk.

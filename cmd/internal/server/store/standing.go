@@ -8,10 +8,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb/statspb"
 	"braid/pd/placement"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/standing"
 	"braid/raftstore/transport"
 )

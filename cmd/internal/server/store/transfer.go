@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 // ErrUnavailable marks a request that may succeed later.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/usage/usagepb"
-	"braid/raftstore/rpcid"
+	"braid/internal/rpcid"
 )
 
 // A gateway observes requests for this long. It tells so many children apart; the others count only for the total.

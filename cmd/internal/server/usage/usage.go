@@ -20,12 +20,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/usage/usagepb"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 // TopMax bounds the children that a report lists.

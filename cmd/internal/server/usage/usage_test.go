@@ -17,12 +17,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"braid/cmd/internal/server/peercall"
-	"braid/cmd/internal/server/peercall/peercalltest"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/cmd/internal/rpc/peercall/peercalltest"
 	"braid/cmd/internal/server/usage/usagepb"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 )
 

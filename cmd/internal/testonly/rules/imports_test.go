@@ -35,25 +35,23 @@ type wall struct {
 }
 
 // leaves are wire types, ids, memory accounts, stage timers and the rules of etcd's API: everybody may import them.
-var leaves = []string{"raftstore/raftid", "raftstore/rpcid", "pd/pdpb", "pd/pdpb/statspb", "region/regionpb", "mvcc/etcdrule", "router/budget", "router/stage"}
+var leaves = []string{"internal/raftid", "internal/rpcid", "pd/pdpb", "pd/pdpb/statspb", "region/regionpb", "internal/etcdrule", "internal/budget", "internal/stage"}
 
 // walls are matched from the top; the first whose path covers a package holds.
 var walls = []wall{
 	// Leaves.
-	{"internal/cursor", false, nil},
-	{"raftstore/raftid", false, nil},
-	{"raftstore/rpcid", false, nil},
-	{"router/stage", false, nil},
-	{"router/budget", false, []string{"region/regionpb", "router/stage"}},
-	{"pd/pdpb", false, []string{"internal/cursor", "mvcc", "pd/pdpb/clusterpb", "raftstore/raftid"}},
-	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "raftstore/raftid", "region/regionpb/batchpb"}},
+	{"internal/budget", false, []string{"internal/stage", "region/regionpb"}},
+	{"internal/etcdrule", false, []string{"mvcc"}},
+	{"internal", false, nil},
+	{"pd/pdpb", false, []string{"internal/cursor", "mvcc", "pd/pdpb/clusterpb", "internal/raftid"}},
+	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "internal/raftid", "region/regionpb/batchpb"}},
 	// Layer 0: neither knows the other, nor anything above.
 	{"mvcc/engine", false, []string{"internal/cursor", "mvcc", "mvcc/storedcount", "mvcc/engine/internal/..."}},
 	{"mvcc/storedcount", false, []string{"mvcc"}},
 	{"mvcc/mvccmem", false, []string{"mvcc"}},
 	{"mvcc", false, nil},
 	{"raftstore/reconfig", true, []string{"raftstore"}},
-	{"raftstore", false, []string{"internal/cursor", "raftstore/..."}},
+	{"raftstore", false, []string{"internal/cursor", "internal/raftid", "raftstore/..."}},
 	// Layer 1: they meet only through messages.
 	{"pd", true, []string{"pd/...", "raftstore/...", "mvcc"}},
 	{"region", true, []string{"region/...", "raftstore/...", "mvcc"}},
@@ -193,11 +191,11 @@ func TestWallsHold(t *testing.T) {
 		rel, imp string
 		fine     bool
 	}{
-		{"mvcc", "braid/raftstore/raftid", false},
+		{"mvcc", "braid/internal/raftid", false},
 		{"mvcc/engine", "braid/mvcc", true},
 		{"mvcc/engine", "braid/pd/pdpb", false},
 		{"raftstore", "braid/mvcc", false},
-		{"raftstore/wal", "braid/raftstore/raftid", true},
+		{"raftstore/wal", "braid/internal/raftid", true},
 		{"region", "braid/pd", false},
 		{"region", "braid/pd/pdpb", true},
 		{"region", "braid/mvcc/engine", false},

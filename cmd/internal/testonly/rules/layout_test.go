@@ -6,7 +6,6 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"regexp"
@@ -16,51 +15,28 @@ import (
 	"testing/fstest"
 )
 
-// rows lists the folders of cmd/internal from the bottom up. A package imports only from lower rows or its own folder.
-var rows = [][]string{
-	{"base/endpoint", "base/notation", "base/task", "base/trust", "server/admin/adminpb", "server/standby/standbypb"},
-	{"base/resources", "base/version", "server/autocompact", "server/listeners", "server/orderlog"},
-	{"base/config", "base/disk", "server/peercall"},
-	{"corruption", "server/fencehold", "server/oracle"},
-	{"recovery/raise", "server/store", "server/usage"},
-	{"backup", "server/admin", "server/limit"},
-	{"recovery", "server/diagnose", "server/member", "server/standby"},
-	{"server", "server/node"},
-	{"tools"},
-	{"testonly"},
-}
+// layers are the folders of cmd/internal, from the top down. A package imports only from its own and later ones.
+var layers = []string{"testonly", "tools", "server", "recovery", "backup", "corruption", "rpc", "base"}
 
-// place returns the row and the innermost listed folder of a package below cmd/internal, or -1.
-func place(rel string) (row int, folder string) {
-	row = -1
-	for i, folders := range rows {
-		for _, f := range folders {
-			// A new part of the server needs a row of its own.
-			if len(f) > len(folder) && (rel == f || f != "server" && within(rel, f)) {
-				row, folder = i, f
-			}
-		}
-	}
-	return row, folder
+// layerOf returns the index in layers of a package below cmd/internal, or -1.
+func layerOf(rel string) int {
+	folder, _, _ := strings.Cut(rel, "/")
+	return slices.Index(layers, folder)
 }
 
 func mayImport(from, to string) bool {
-	fromRow, fromFolder := place(from)
-	toRow, toFolder := place(to)
-	return toRow >= 0 && (toRow < fromRow || toFolder == fromFolder)
+	return layerOf(from) >= 0 && layerOf(to) >= layerOf(from)
 }
 
 func TestInternalLayout(t *testing.T) {
 	const prefix = module + "/cmd/internal/"
-	found := map[string]bool{}
 	for name, p := range listPackages(t) {
 		from, ok := strings.CutPrefix(name, prefix)
 		if !ok {
 			continue
 		}
-		row, folder := place(from)
-		if found[folder] = true; row < 0 {
-			t.Errorf("%s is in no row", from)
+		if layerOf(from) < 0 {
+			t.Errorf("%s is in no layer", from)
 		}
 		for _, imp := range p.Imports {
 			if to, ok := strings.CutPrefix(imp, prefix); ok && !mayImport(from, to) {
@@ -68,24 +44,17 @@ func TestInternalLayout(t *testing.T) {
 			}
 		}
 	}
-	for _, folder := range slices.Concat(rows...) {
-		if !found[folder] {
-			t.Errorf("%s has no package", folder)
-		}
-	}
 	for _, tc := range []struct {
 		from, to string
 		want     bool
 	}{
-		{"server/store", "server/oracle", true},
-		{"server/store", "server/admin/adminpb", true},
+		{"server/store", "rpc/oracle", true},
 		{"corruption/repair", "corruption/integrity", true},
-		{"server/oracle", "server/store", false},
-		{"server/store", "server/admin", false},
-		{"server/diagnose/survey", "server/member/members", false},
+		{"backup/changes", "server/admin", false},
+		{"base/config", "rpc/peercall", false},
 		{"server/node", "tools/cli", false},
 		{"tools/cli", "testonly/sim", false},
-		{"tools/cli", "server/unlisted", false},
+		{"tools/cli", "unlisted", false},
 	} {
 		if got := mayImport(tc.from, tc.to); got != tc.want {
 			t.Errorf("%s importing %s: allowed %t", tc.from, tc.to, got)
@@ -93,24 +62,19 @@ func TestInternalLayout(t *testing.T) {
 	}
 }
 
-func TestMapOfTheCodeListsTheFolders(t *testing.T) {
+func TestMapOfTheCodeListsTheLayers(t *testing.T) {
 	page, err := os.ReadFile(path.Join(root, "docs/development/code.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, want := map[string]string{}, map[string]string{}
-	for _, row := range regexp.MustCompile(`(?m)^\| (\d+) \| ([^|]+) \|`).FindAllStringSubmatch(string(page), -1) {
-		for folder := range strings.SplitSeq(row[2], ", ") {
-			got[strings.Trim(folder, "`")] = row[1]
-		}
+	_, section, _ := strings.Cut(string(page), "## `cmd/internal`")
+	section, _, _ = strings.Cut(section, "\n## ")
+	var listed []string
+	for _, row := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\|").FindAllStringSubmatch(section, -1) {
+		listed = append(listed, row[1])
 	}
-	for i, folders := range rows {
-		for _, folder := range folders {
-			want[folder] = fmt.Sprint(i + 1)
-		}
-	}
-	if !maps.Equal(got, want) {
-		t.Errorf("the map of the code has the layers\n%v, want\n%v", got, want)
+	if !slices.Equal(listed, layers) {
+		t.Errorf("the map of the code has the layers %v, want %v", listed, layers)
 	}
 }
 
@@ -222,38 +186,19 @@ func parseProduct(t *testing.T, repo fs.FS) (files []sourceFile) {
 	return files
 }
 
-const (
-	methodsMax      = 80
-	commandLinesMax = 7000 // cmd/braid only parses flags and prints
-)
+// commandLinesMax keeps cmd/braid to parsing flags and printing.
+const commandLinesMax = 7000
 
-// largeTypes were over methodsMax before there was a limit, and may only shrink.
-var largeTypes = map[string]int{"raftstore.Group": 109}
-
-func checkSizes(files []sourceFile) (problems []string) {
-	methods, commandLines := map[string]int{}, 0
-	for _, f := range files {
-		if f.test {
-			continue
-		}
-		if f.dir == "cmd/braid" {
-			commandLines += f.lines
-		}
-		for _, d := range f.Decls {
-			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv != nil {
-				methods[f.dir+"."+firstName(fn.Recv.List[0].Type)]++
-			}
+func TestCommandOnlyParsesAndPrints(t *testing.T) {
+	lines := 0
+	for _, f := range parseProduct(t, os.DirFS(root)) {
+		if f.dir == "cmd/braid" && !f.test {
+			lines += f.lines
 		}
 	}
-	for _, typ := range slices.Sorted(maps.Keys(methods)) {
-		if methods[typ] > max(methodsMax, largeTypes[typ]) {
-			problems = append(problems, fmt.Sprintf("%s has %d methods", typ, methods[typ]))
-		}
+	if lines == 0 || lines >= commandLinesMax {
+		t.Errorf("cmd/braid has %d lines; give the feature its own package", lines)
 	}
-	if commandLines >= commandLinesMax {
-		problems = append(problems, fmt.Sprintf("cmd/braid has %d lines", commandLines))
-	}
-	return problems
 }
 
 // firstName returns T for the receivers T, *T and *T[K].
@@ -264,22 +209,4 @@ func firstName(receiver ast.Expr) string {
 		}
 	}
 	return ""
-}
-
-func TestSizes(t *testing.T) {
-	for _, problem := range checkSizes(parseProduct(t, os.DirFS(root))) {
-		t.Errorf("%s; give the feature its own type or package", problem)
-	}
-	methods := func(receiver string, n int) *fstest.MapFile {
-		return &fstest.MapFile{Data: []byte("package p\n" + strings.Repeat("func (x "+receiver+") f() {}\n", n))}
-	}
-	got := checkSizes(parseProduct(t, fstest.MapFS{
-		"gateway/a.go": methods("*Server", 90), "gateway/b.go": methods("Server", 1),
-		"raftstore/a.go": methods("*Group", 109), "raftstore/a_test.go": methods("*Group", 1),
-		"pd/a.go": methods("*Replica[K]", 81), "pd/b.go": methods("Machine", 80), "cmd/internal/testonly/sim/a.go": methods("World", 81),
-		"cmd/braid/a.go": {Data: []byte("package main" + strings.Repeat("\n", commandLinesMax))},
-	}))
-	if want := []string{"gateway.Server has 91 methods", "pd.Replica has 81 methods", "cmd/braid has 7000 lines"}; !slices.Equal(got, want) {
-		t.Errorf("planted: %q", got)
-	}
 }

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/region/regionpb"
 	"braid/router"
 )

@@ -6,12 +6,12 @@ import (
 	"reflect"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftcheck"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/standing"
 )
 

@@ -6,10 +6,10 @@ import (
 	"maps"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 	"braid/region/host"
 	"braid/region/regionpb"

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/recovery"
-	"braid/raftstore/raftid"
 	"braid/region/host"
 	"braid/region/regionpb"
 )

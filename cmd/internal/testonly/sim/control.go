@@ -3,11 +3,11 @@ package sim
 import (
 	"cmp"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 	"braid/raftstore/route"
 	"braid/region/host"
 )

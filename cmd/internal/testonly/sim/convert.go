@@ -3,8 +3,8 @@ package sim
 import (
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // convertMutants drop the rules of the conversion to multi-group mode.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/region"
 )
 

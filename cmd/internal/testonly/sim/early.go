@@ -1,9 +1,9 @@
 package sim
 
 import (
+	"braid/internal/raftid"
 	"braid/pd/early"
 	"braid/pd/order"
-	"braid/raftstore/raftid"
 )
 
 var earlyAims = []string{"early", "earlylost", "earlymixed", "earlymembers", "earlytiny", "earlyrepair", "earlydrop", "earlytxns", "earlydown", "earlyrecover", "earlybatches"}

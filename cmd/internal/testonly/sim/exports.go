@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/pin"
 	"braid/region/regionpb"
 )

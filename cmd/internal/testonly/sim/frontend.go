@@ -9,11 +9,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
-	nodeoracle "braid/cmd/internal/server/oracle"
+	nodeoracle "braid/cmd/internal/rpc/oracle"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/host"
 	"braid/region/regionpb"
 	"braid/router"

@@ -9,9 +9,9 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/raftstore"
 	"braid/raftstore/raftcheck"
-	"braid/raftstore/raftid"
 	"braid/raftstore/raftmem/memcheck"
 	"braid/region"
 )

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 // The steps of a schedule, and the schedules of the health scenarios. They draw only from healthRun.rng.

@@ -8,8 +8,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 // Rates in bytes per second, and sizes in bytes. They are those of the availability suite.

@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"braid/cmd/internal/server/diagnose/health"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
 	"braid/pd/placement"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/standing"
 )
 

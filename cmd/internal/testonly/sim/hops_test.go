@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/region/regionpb"
 	"braid/router"
 )

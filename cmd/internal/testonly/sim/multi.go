@@ -3,11 +3,11 @@ package sim
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/placement"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/region/host"
 )
 

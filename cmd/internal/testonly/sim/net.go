@@ -7,10 +7,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/order"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 type packetKind int

@@ -4,11 +4,11 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc/mvccmem"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 	"braid/raftstore/raftmem"
 )
 

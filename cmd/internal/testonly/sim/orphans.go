@@ -3,8 +3,8 @@ package sim
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 

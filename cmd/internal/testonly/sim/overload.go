@@ -10,11 +10,11 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/regionpb"
 )

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Whoever waits for others must get on (T5, L4). While there are faults a client may have to wait

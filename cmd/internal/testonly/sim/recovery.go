@@ -4,11 +4,11 @@ import (
 	"errors"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/recovery"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 )
 
 // recoveryAims lose most replicas of a region, and recover it online.

@@ -8,7 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // pacedPollGap is five ticks of healing. A paced leader polls every third, until five seconds after its quorum was behind.

@@ -3,7 +3,7 @@ package sim
 import (
 	"slices"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/route"
 )
 

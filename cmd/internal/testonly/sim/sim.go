@@ -27,12 +27,12 @@ import (
 	"strings"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/mvcc/mvccmem"
 	"braid/pd"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 // Config is one run.

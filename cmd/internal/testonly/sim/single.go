@@ -3,11 +3,11 @@ package sim
 import (
 	"time"
 
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/host"
 	"braid/region/regionpb"
 )

@@ -1,8 +1,8 @@
 package sim
 
 import (
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/host"
 )
 

@@ -3,6 +3,7 @@ package sim
 import (
 	"time"
 
+	"braid/internal/raftid"
 	"braid/leasesvc"
 	"braid/mvcc"
 	"braid/mvcc/mvccmem"
@@ -11,7 +12,6 @@ import (
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/raftmem"
 	"braid/region"
 	"braid/region/host"

@@ -3,8 +3,8 @@ package sim
 import (
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // descriptor returns a region's or pd's descriptor as of the newest cut.

@@ -7,10 +7,10 @@ import (
 	"math"
 	"time"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region/host"
 	"braid/watchsvc"
 	"braid/watchsvc/remote"

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/pd/pdpb"
 )
 

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"braid/cmd/internal/server/admin/adminpb"
-	"braid/raftstore/raftid"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/internal/raftid"
 )
 
 // StateUnstarted is the state of a member that was added and has never run.

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 // stateLeaving is the state of a store whose removal was accepted.

@@ -19,7 +19,7 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/disk/diskspace"
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 // Starter prepares the start of one pod's node.

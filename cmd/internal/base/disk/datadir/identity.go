@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/disk/dirhandle"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/standing"
 )
 

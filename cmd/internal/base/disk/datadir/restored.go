@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 )
 

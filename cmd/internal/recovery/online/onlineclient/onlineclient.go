@@ -18,8 +18,8 @@ import (
 
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/recovery/online/onlinepb"
-	"braid/cmd/internal/server/admin/adminpb"
-	"braid/raftstore/raftid"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/internal/raftid"
 )
 
 const (

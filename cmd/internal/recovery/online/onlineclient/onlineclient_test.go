@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/recovery/online/onlinepb"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 // voters returns a status in which store i+1 is an alive voter (u), a voter that is down (d), or an alive learner (l).

@@ -3,7 +3,7 @@ package clustersize
 import (
 	"slices"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 // FromStatus returns nil if the node that was asked did not count the regions, or has no member's sizes.

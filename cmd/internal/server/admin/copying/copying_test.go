@@ -3,7 +3,7 @@ package copying
 import (
 	"testing"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 func TestLine(t *testing.T) {

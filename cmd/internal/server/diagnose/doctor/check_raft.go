@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin/copying"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // lagEntries is how far a voter may be behind where its leader was when the observation began.

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/diagnose/zones"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 var repairDue = declare("braid_scheduler_repair_due_seconds")

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 func TestSpareVoters(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
-	"braid/cmd/internal/server/standby/standbypb"
 )
 
 // standbyLagSecondsMax is the lag from which a standby is reported. A healthy one lags by less than a second.

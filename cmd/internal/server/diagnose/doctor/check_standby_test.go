@@ -3,7 +3,7 @@ package doctor
 import (
 	"testing"
 
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 )
 
 func TestStandby(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/pd/placement"
 )
 

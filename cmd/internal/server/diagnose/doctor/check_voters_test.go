@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/pd/placement"
 )
 

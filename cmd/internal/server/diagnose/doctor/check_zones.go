@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/diagnose/zones"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // zone returns what a member reports, or else what it was last known to be in.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 func TestZoneFindings(t *testing.T) {

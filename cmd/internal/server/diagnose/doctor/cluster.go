@@ -8,9 +8,9 @@ import (
 	"sort"
 	"time"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Cluster is an immutable index of a survey.

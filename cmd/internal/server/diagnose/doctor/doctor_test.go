@@ -10,10 +10,10 @@ import (
 	"unicode"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/cmd/internal/rpc/standbypb"
 	pb "braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/limit/limitpb"
-	"braid/cmd/internal/server/standby/standbypb"
 	"braid/pd/placement"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	pb "braid/cmd/internal/server/diagnose/doctor/doctorpb"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"braid/cmd/internal/server/diagnose/health/healthpb"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 type replicaID struct {

@@ -9,9 +9,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 )
 

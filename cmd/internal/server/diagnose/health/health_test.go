@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"braid/cmd/internal/server/diagnose/health/healthpb"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func TestAssess(t *testing.T) {

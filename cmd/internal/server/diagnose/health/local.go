@@ -6,12 +6,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/cmd/internal/server/oracle"
+	"braid/cmd/internal/rpc/oracle"
 	"braid/cmd/internal/server/store"
 	"braid/gateway/auth"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 	"braid/region/host"
 )

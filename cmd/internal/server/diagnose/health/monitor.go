@@ -10,11 +10,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/diagnose/health/healthpb"
-	"braid/cmd/internal/server/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 const (

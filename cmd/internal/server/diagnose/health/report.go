@@ -10,9 +10,9 @@ import (
 	"fmt"
 	"strings"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Kind classifies a Problem.

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"slices"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin/clustersize"
 )
 

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"braid/cmd/internal/rpc/standbypb"
 	"braid/cmd/internal/server/diagnose/doctor"
-	"braid/cmd/internal/server/standby/standbypb"
 )
 
 // standbyNotice says what a standby follows and what it refuses. It is empty for a writable cluster.

@@ -22,7 +22,7 @@ import (
 	"braid/cmd/internal/server/diagnose/usageview"
 	"braid/cmd/internal/server/limit/limitpb"
 	"braid/cmd/internal/server/usage"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 //go:embed assets

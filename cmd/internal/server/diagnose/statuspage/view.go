@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin/clustersize"
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"

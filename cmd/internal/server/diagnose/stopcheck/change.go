@@ -3,10 +3,10 @@ package stopcheck
 import (
 	"slices"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // change bounds the voters that a group can have after the steps that are under way. A stopped member shows as alive

@@ -8,13 +8,13 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"braid/cmd/internal/server/oracle"
+	"braid/cmd/internal/rpc/oracle"
 	"braid/cmd/internal/server/store"
 	"braid/gateway/auth"
+	"braid/internal/raftid"
 	"braid/pd"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region/regionpb"
 )

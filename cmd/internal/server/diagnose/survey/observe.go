@@ -11,8 +11,8 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/gateway"
+	"braid/internal/raftid"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/region/host"
 	"braid/watchsvc"
 )

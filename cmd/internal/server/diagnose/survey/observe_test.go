@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"braid/gateway"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 func TestSamplesIgnoreMoments(t *testing.T) {

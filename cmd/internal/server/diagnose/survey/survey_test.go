@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
+	"braid/internal/raftid"
 	"braid/mvcc"
-	"braid/raftstore/raftid"
 	"braid/region/load"
 )
 

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
-	"braid/raftstore/raftid"
 )
 
 // RiskWithout returns a zone whose loss the cluster would not survive once some members are removed, however the voters

@@ -6,10 +6,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/server/peercall/peercalltest"
+	"braid/cmd/internal/rpc/peercall/peercalltest"
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func TestRiskWithout(t *testing.T) {

@@ -12,12 +12,12 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 const (

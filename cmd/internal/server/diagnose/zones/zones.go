@@ -8,8 +8,8 @@ import (
 	"maps"
 	"slices"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Member is what matters of a member for the placement of voters.

@@ -8,10 +8,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/server/peercall/peercalltest"
+	"braid/cmd/internal/rpc/peercall/peercalltest"
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // parseGroup reads stores as digits, each followed by l, i or d if it is a learner, incoming or demoting.

@@ -9,7 +9,7 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission/admissionpb"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // hasAddress reports whether the sender of s advertises a member's address or listens on it. It resolves no name,

@@ -3,7 +3,7 @@ package admission
 import (
 	"testing"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 func TestRecoveredNodeIsKnownByItsAddress(t *testing.T) {

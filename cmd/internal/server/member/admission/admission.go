@@ -16,8 +16,8 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/notation"
 	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Mutants switch off safety rules, so that tests can show that each is needed.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func stores(ids ...raftid.StoreID) (list []pdpb.Store) {

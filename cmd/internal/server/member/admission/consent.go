@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"braid/cmd/internal/base/disk/datadir"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // consentFor returns the value of --admit-member that admits the start which follows a run. It names the run's random

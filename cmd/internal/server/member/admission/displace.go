@@ -6,7 +6,7 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission/admissionpb"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // displacementWindow is how long a store that began empty and alone yields to a cluster that claims its URL. Later it

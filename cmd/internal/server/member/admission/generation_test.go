@@ -9,8 +9,8 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // recovered returns what an offline recovery makes of a member.

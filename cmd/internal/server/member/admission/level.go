@@ -3,8 +3,8 @@ package admission
 import (
 	"fmt"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // Support is what a member last said about cluster versions. The zero value means that it has not been heard.

@@ -8,7 +8,7 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission/admissionpb"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Contact says how a status has arrived.

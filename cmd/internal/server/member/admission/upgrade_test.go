@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 )
 

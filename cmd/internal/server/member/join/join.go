@@ -22,8 +22,8 @@ import (
 
 	"braid/cmd/internal/base/endpoint"
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/admin/adminpb"
-	"braid/raftstore/raftid"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/internal/raftid"
 )
 
 const (

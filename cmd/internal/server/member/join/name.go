@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // The member table has a member's name only once that has started. Until then, the lower half of a joiner's id stands

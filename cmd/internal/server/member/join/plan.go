@@ -7,9 +7,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/base/notation"
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/member/admission"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 // Candidate is a node without data that wants to become a member.

@@ -3,12 +3,12 @@ package members
 import (
 	"time"
 
-	"braid/cmd/internal/server/admin/adminpb"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 const (

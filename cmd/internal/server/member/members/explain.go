@@ -9,12 +9,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/base/task"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/admin/adminpb"
-	"braid/cmd/internal/server/peercall"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 var (

@@ -8,14 +8,14 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/admin/adminpb"
-	"braid/cmd/internal/server/peercall"
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 // admitTimeout leaves the step itself most of the call's time. The planner repeats a step that was not admitted.

@@ -13,13 +13,13 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 // Oracle is the placement group.

@@ -10,12 +10,12 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/rpc/peercall/peercalltest"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/peercall/peercalltest"
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 // fakePD has a fixed directory and leader.

@@ -7,9 +7,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 // There can be many thousands of regions, so labels name only those that lack voters.

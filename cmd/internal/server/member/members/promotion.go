@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/task"
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // sharePoll is how often the scheduler is asked about a promotion.

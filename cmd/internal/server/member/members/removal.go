@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"braid/cmd/internal/server/admin"
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/router"
 )
 

@@ -9,11 +9,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
+	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 	"braid/router"
 )
 

@@ -24,10 +24,10 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/disk/dirhandle"
 	"braid/cmd/internal/server/member/admission"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/raftstore/standing"
 	"braid/raftstore/transport"
 )

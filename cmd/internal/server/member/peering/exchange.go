@@ -14,10 +14,10 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/raftstore/transport"
 )
 

@@ -7,8 +7,8 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 )
 

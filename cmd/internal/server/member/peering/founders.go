@@ -15,12 +15,12 @@ import (
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission"
+	"braid/internal/raftid"
 	"braid/mvcc/engine"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region/regionpb"
 )

@@ -13,8 +13,8 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/member/admission"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // raiseLevel raises the cluster version as soon as the members allow it.

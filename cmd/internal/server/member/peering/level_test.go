@@ -10,8 +10,8 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // agentAtLevel2 belongs to a cluster with the members 1 and 2, from which 3 was removed.

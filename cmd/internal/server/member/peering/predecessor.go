@@ -14,8 +14,8 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 )
 

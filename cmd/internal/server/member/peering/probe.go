@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/server/member/admission"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/transport"
 )
 

@@ -14,7 +14,7 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/admission/admissionpb"
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 )
 
 const (

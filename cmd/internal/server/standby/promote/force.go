@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 )
 
 // Force promotes first and switches afterwards: there is no source to go back to. It returns the status at its start.

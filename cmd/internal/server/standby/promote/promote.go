@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 )
 
 // The defaults of FenceTimeout, for a command and for a person.

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/server/standby/standbypb"
+	"braid/cmd/internal/rpc/standbypb"
 )
 
 // cluster is a scripted standby. It records calls, questions and the operator's commands in one file, in their order.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/tools/bench"
 	"braid/cmd/internal/tools/cluster"
 )

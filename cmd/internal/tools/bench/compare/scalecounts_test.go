@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/tools/bench/render"
 	"braid/cmd/internal/tools/cluster"
 )

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/tools/bench"
 )
 

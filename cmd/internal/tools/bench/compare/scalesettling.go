@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/tools/bench"
 	"braid/cmd/internal/tools/bench/render"
 )

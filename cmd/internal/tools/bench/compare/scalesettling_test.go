@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 )
 
 func TestSettlingEndsWithTheLastOperator(t *testing.T) {

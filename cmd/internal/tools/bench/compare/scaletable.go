@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"braid/cmd/internal/server/admin/adminpb"
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/tools/bench"
 	"braid/cmd/internal/tools/bench/cpuquota"
 )

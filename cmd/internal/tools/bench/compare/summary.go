@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin"
-	"braid/cmd/internal/server/admin/adminpb"
 	"braid/cmd/internal/tools/bench"
 )
 

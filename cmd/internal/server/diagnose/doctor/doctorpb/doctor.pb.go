@@ -9,9 +9,9 @@
 package doctorpb
 
 import (
-	adminpb "braid/cmd/internal/server/admin/adminpb"
+	adminpb "braid/cmd/internal/rpc/adminpb"
+	standbypb "braid/cmd/internal/rpc/standbypb"
 	limitpb "braid/cmd/internal/server/limit/limitpb"
-	standbypb "braid/cmd/internal/server/standby/standbypb"
 	usagepb "braid/cmd/internal/server/usage/usagepb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
@@ -2203,7 +2203,7 @@ var File_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto protoreflect.
 
 const file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\n" +
-	"9cmd/internal/server/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a-cmd/internal/server/limit/limitpb/limit.proto\x1a-cmd/internal/server/admin/adminpb/admin.proto\x1a1cmd/internal/server/admin/adminpb/scheduler.proto\x1a3cmd/internal/server/standby/standbypb/standby.proto\x1a-cmd/internal/server/usage/usagepb/usage.proto\"\x10\n" +
+	"9cmd/internal/server/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a-cmd/internal/server/limit/limitpb/limit.proto\x1a$cmd/internal/rpc/adminpb/admin.proto\x1a(cmd/internal/rpc/adminpb/scheduler.proto\x1a(cmd/internal/rpc/standbypb/standby.proto\x1a-cmd/internal/server/usage/usagepb/usage.proto\"\x10\n" +
 	"\x0eExamineRequest\"\x8e\x04\n" +
 	"\x06Survey\x12\x1d\n" +
 	"\n" +

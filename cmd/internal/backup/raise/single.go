@@ -10,10 +10,10 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/oracle"
+	"braid/cmd/internal/rpc/oracle"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/host"
 	"braid/region/regionpb"

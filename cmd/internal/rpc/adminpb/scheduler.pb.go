@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: cmd/internal/server/admin/adminpb/scheduler.proto
+// source: cmd/internal/rpc/adminpb/scheduler.proto
 
 // The admin service's messages about the scheduler.
 
@@ -32,7 +32,7 @@ type PauseSchedulerRequest struct {
 
 func (x *PauseSchedulerRequest) Reset() {
 	*x = PauseSchedulerRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[0]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -44,7 +44,7 @@ func (x *PauseSchedulerRequest) String() string {
 func (*PauseSchedulerRequest) ProtoMessage() {}
 
 func (x *PauseSchedulerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[0]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -57,7 +57,7 @@ func (x *PauseSchedulerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedulerRequest.ProtoReflect.Descriptor instead.
 func (*PauseSchedulerRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{0}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *PauseSchedulerRequest) GetResume() bool {
@@ -75,7 +75,7 @@ type PauseSchedulerResponse struct {
 
 func (x *PauseSchedulerResponse) Reset() {
 	*x = PauseSchedulerResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[1]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -87,7 +87,7 @@ func (x *PauseSchedulerResponse) String() string {
 func (*PauseSchedulerResponse) ProtoMessage() {}
 
 func (x *PauseSchedulerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[1]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -100,7 +100,7 @@ func (x *PauseSchedulerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedulerResponse.ProtoReflect.Descriptor instead.
 func (*PauseSchedulerResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{1}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{1}
 }
 
 type SetRegionReplicasRequest struct {
@@ -112,7 +112,7 @@ type SetRegionReplicasRequest struct {
 
 func (x *SetRegionReplicasRequest) Reset() {
 	*x = SetRegionReplicasRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[2]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -124,7 +124,7 @@ func (x *SetRegionReplicasRequest) String() string {
 func (*SetRegionReplicasRequest) ProtoMessage() {}
 
 func (x *SetRegionReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[2]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -137,7 +137,7 @@ func (x *SetRegionReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRegionReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetRegionReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{2}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *SetRegionReplicasRequest) GetReplicas() uint32 {
@@ -156,7 +156,7 @@ type SetRegionReplicasResponse struct {
 
 func (x *SetRegionReplicasResponse) Reset() {
 	*x = SetRegionReplicasResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[3]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -168,7 +168,7 @@ func (x *SetRegionReplicasResponse) String() string {
 func (*SetRegionReplicasResponse) ProtoMessage() {}
 
 func (x *SetRegionReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[3]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -181,7 +181,7 @@ func (x *SetRegionReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRegionReplicasResponse.ProtoReflect.Descriptor instead.
 func (*SetRegionReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{3}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SetRegionReplicasResponse) GetPrevious() uint32 {
@@ -199,7 +199,7 @@ type SchedulerStatusRequest struct {
 
 func (x *SchedulerStatusRequest) Reset() {
 	*x = SchedulerStatusRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[4]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -211,7 +211,7 @@ func (x *SchedulerStatusRequest) String() string {
 func (*SchedulerStatusRequest) ProtoMessage() {}
 
 func (x *SchedulerStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[4]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -224,7 +224,7 @@ func (x *SchedulerStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulerStatusRequest.ProtoReflect.Descriptor instead.
 func (*SchedulerStatusRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{4}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{4}
 }
 
 type SchedulerStatusResponse struct {
@@ -245,7 +245,7 @@ type SchedulerStatusResponse struct {
 
 func (x *SchedulerStatusResponse) Reset() {
 	*x = SchedulerStatusResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[5]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -257,7 +257,7 @@ func (x *SchedulerStatusResponse) String() string {
 func (*SchedulerStatusResponse) ProtoMessage() {}
 
 func (x *SchedulerStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[5]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -270,7 +270,7 @@ func (x *SchedulerStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulerStatusResponse.ProtoReflect.Descriptor instead.
 func (*SchedulerStatusResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{5}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SchedulerStatusResponse) GetPaused() bool {
@@ -352,7 +352,7 @@ type CopyProgress struct {
 
 func (x *CopyProgress) Reset() {
 	*x = CopyProgress{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[6]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -364,7 +364,7 @@ func (x *CopyProgress) String() string {
 func (*CopyProgress) ProtoMessage() {}
 
 func (x *CopyProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[6]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -377,7 +377,7 @@ func (x *CopyProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyProgress.ProtoReflect.Descriptor instead.
 func (*CopyProgress) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CopyProgress) GetLeft() *Backlog {
@@ -440,7 +440,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[7]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -452,7 +452,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[7]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -465,7 +465,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Backlog) GetCopies() uint64 {
@@ -494,7 +494,7 @@ type Wait struct {
 
 func (x *Wait) Reset() {
 	*x = Wait{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[8]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -506,7 +506,7 @@ func (x *Wait) String() string {
 func (*Wait) ProtoMessage() {}
 
 func (x *Wait) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[8]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -519,7 +519,7 @@ func (x *Wait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Wait.ProtoReflect.Descriptor instead.
 func (*Wait) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Wait) GetGroup() uint64 {
@@ -560,7 +560,7 @@ type Operator struct {
 
 func (x *Operator) Reset() {
 	*x = Operator{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[9]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -572,7 +572,7 @@ func (x *Operator) String() string {
 func (*Operator) ProtoMessage() {}
 
 func (x *Operator) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[9]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -585,7 +585,7 @@ func (x *Operator) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operator.ProtoReflect.Descriptor instead.
 func (*Operator) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{9}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Operator) GetKind() string {
@@ -672,7 +672,7 @@ type StoreLoad struct {
 
 func (x *StoreLoad) Reset() {
 	*x = StoreLoad{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[10]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -684,7 +684,7 @@ func (x *StoreLoad) String() string {
 func (*StoreLoad) ProtoMessage() {}
 
 func (x *StoreLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[10]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -697,7 +697,7 @@ func (x *StoreLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreLoad.ProtoReflect.Descriptor instead.
 func (*StoreLoad) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{10}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StoreLoad) GetId() uint64 {
@@ -798,7 +798,7 @@ type Utilization struct {
 
 func (x *Utilization) Reset() {
 	*x = Utilization{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[11]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -810,7 +810,7 @@ func (x *Utilization) String() string {
 func (*Utilization) ProtoMessage() {}
 
 func (x *Utilization) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[11]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -823,7 +823,7 @@ func (x *Utilization) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Utilization.ProtoReflect.Descriptor instead.
 func (*Utilization) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Utilization) GetCpu() float64 {
@@ -874,7 +874,7 @@ type HotSpot struct {
 
 func (x *HotSpot) Reset() {
 	*x = HotSpot{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[12]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -886,7 +886,7 @@ func (x *HotSpot) String() string {
 func (*HotSpot) ProtoMessage() {}
 
 func (x *HotSpot) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[12]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -899,7 +899,7 @@ func (x *HotSpot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotSpot.ProtoReflect.Descriptor instead.
 func (*HotSpot) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{12}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HotSpot) GetRegion() uint64 {
@@ -939,7 +939,7 @@ type ExplainRegionRequest struct {
 
 func (x *ExplainRegionRequest) Reset() {
 	*x = ExplainRegionRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[13]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -951,7 +951,7 @@ func (x *ExplainRegionRequest) String() string {
 func (*ExplainRegionRequest) ProtoMessage() {}
 
 func (x *ExplainRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[13]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -964,7 +964,7 @@ func (x *ExplainRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRegionRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{13}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExplainRegionRequest) GetKey() []byte {
@@ -992,7 +992,7 @@ type ExplainRegionResponse struct {
 
 func (x *ExplainRegionResponse) Reset() {
 	*x = ExplainRegionResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[14]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1004,7 +1004,7 @@ func (x *ExplainRegionResponse) String() string {
 func (*ExplainRegionResponse) ProtoMessage() {}
 
 func (x *ExplainRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[14]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1017,7 +1017,7 @@ func (x *ExplainRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRegionResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{14}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExplainRegionResponse) GetRegion() uint64 {
@@ -1100,7 +1100,7 @@ type HoldRegionRequest struct {
 
 func (x *HoldRegionRequest) Reset() {
 	*x = HoldRegionRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[15]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1112,7 @@ func (x *HoldRegionRequest) String() string {
 func (*HoldRegionRequest) ProtoMessage() {}
 
 func (x *HoldRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[15]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1125,7 @@ func (x *HoldRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRegionRequest.ProtoReflect.Descriptor instead.
 func (*HoldRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{15}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HoldRegionRequest) GetRegion() uint64 {
@@ -1143,7 +1143,7 @@ type HoldRegionResponse struct {
 
 func (x *HoldRegionResponse) Reset() {
 	*x = HoldRegionResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[16]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1155,7 +1155,7 @@ func (x *HoldRegionResponse) String() string {
 func (*HoldRegionResponse) ProtoMessage() {}
 
 func (x *HoldRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[16]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1168,7 +1168,7 @@ func (x *HoldRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRegionResponse.ProtoReflect.Descriptor instead.
 func (*HoldRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{16}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{16}
 }
 
 // ReplicaRoomRequest asks the scheduler, between nodes, whether so many replicas of each region would fit.
@@ -1182,7 +1182,7 @@ type ReplicaRoomRequest struct {
 
 func (x *ReplicaRoomRequest) Reset() {
 	*x = ReplicaRoomRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[17]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1194,7 +1194,7 @@ func (x *ReplicaRoomRequest) String() string {
 func (*ReplicaRoomRequest) ProtoMessage() {}
 
 func (x *ReplicaRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[17]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1207,7 +1207,7 @@ func (x *ReplicaRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRoomRequest.ProtoReflect.Descriptor instead.
 func (*ReplicaRoomRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{17}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReplicaRoomRequest) GetReplicas() uint32 {
@@ -1236,7 +1236,7 @@ type ReplicaRoomResponse struct {
 
 func (x *ReplicaRoomResponse) Reset() {
 	*x = ReplicaRoomResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[18]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1248,7 +1248,7 @@ func (x *ReplicaRoomResponse) String() string {
 func (*ReplicaRoomResponse) ProtoMessage() {}
 
 func (x *ReplicaRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[18]
+	mi := &file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1261,7 +1261,7 @@ func (x *ReplicaRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRoomResponse.ProtoReflect.Descriptor instead.
 func (*ReplicaRoomResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{18}
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReplicaRoomResponse) GetKnown() bool {
@@ -1292,11 +1292,11 @@ func (x *ReplicaRoomResponse) GetWithoutStores() bool {
 	return false
 }
 
-var File_cmd_internal_server_admin_adminpb_scheduler_proto protoreflect.FileDescriptor
+var File_cmd_internal_rpc_adminpb_scheduler_proto protoreflect.FileDescriptor
 
-const file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc = "" +
+const file_cmd_internal_rpc_adminpb_scheduler_proto_rawDesc = "" +
 	"\n" +
-	"1cmd/internal/server/admin/adminpb/scheduler.proto\x12\x0ebraid.admin.v1\"/\n" +
+	"(cmd/internal/rpc/adminpb/scheduler.proto\x12\x0ebraid.admin.v1\"/\n" +
 	"\x15PauseSchedulerRequest\x12\x16\n" +
 	"\x06resume\x18\x01 \x01(\bR\x06resume\"\x18\n" +
 	"\x16PauseSchedulerResponse\"6\n" +
@@ -1395,22 +1395,22 @@ const file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\x05known\x18\x01 \x01(\bR\x05known\x12!\n" +
 	"\fneeded_bytes\x18\x02 \x01(\x04R\vneededBytes\x12#\n" +
 	"\rlacking_bytes\x18\x03 \x01(\x04R\flackingBytes\x12%\n" +
-	"\x0ewithout_stores\x18\x04 \x01(\bR\rwithoutStoresB)Z'braid/cmd/internal/server/admin/adminpbb\x06proto3"
+	"\x0ewithout_stores\x18\x04 \x01(\bR\rwithoutStoresB Z\x1ebraid/cmd/internal/rpc/adminpbb\x06proto3"
 
 var (
-	file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescOnce sync.Once
-	file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescData []byte
+	file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescOnce sync.Once
+	file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescData []byte
 )
 
-func file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescGZIP() []byte {
-	file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescOnce.Do(func() {
-		file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc), len(file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc)))
+func file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescGZIP() []byte {
+	file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescOnce.Do(func() {
+		file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_cmd_internal_rpc_adminpb_scheduler_proto_rawDesc), len(file_cmd_internal_rpc_adminpb_scheduler_proto_rawDesc)))
 	})
-	return file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDescData
+	return file_cmd_internal_rpc_adminpb_scheduler_proto_rawDescData
 }
 
-var file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
-var file_cmd_internal_server_admin_adminpb_scheduler_proto_goTypes = []any{
+var file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_cmd_internal_rpc_adminpb_scheduler_proto_goTypes = []any{
 	(*PauseSchedulerRequest)(nil),     // 0: braid.admin.v1.PauseSchedulerRequest
 	(*PauseSchedulerResponse)(nil),    // 1: braid.admin.v1.PauseSchedulerResponse
 	(*SetRegionReplicasRequest)(nil),  // 2: braid.admin.v1.SetRegionReplicasRequest
@@ -1431,7 +1431,7 @@ var file_cmd_internal_server_admin_adminpb_scheduler_proto_goTypes = []any{
 	(*ReplicaRoomRequest)(nil),        // 17: braid.admin.v1.ReplicaRoomRequest
 	(*ReplicaRoomResponse)(nil),       // 18: braid.admin.v1.ReplicaRoomResponse
 }
-var file_cmd_internal_server_admin_adminpb_scheduler_proto_depIdxs = []int32{
+var file_cmd_internal_rpc_adminpb_scheduler_proto_depIdxs = []int32{
 	9,  // 0: braid.admin.v1.SchedulerStatusResponse.operators:type_name -> braid.admin.v1.Operator
 	10, // 1: braid.admin.v1.SchedulerStatusResponse.stores:type_name -> braid.admin.v1.StoreLoad
 	12, // 2: braid.admin.v1.SchedulerStatusResponse.hot_spots:type_name -> braid.admin.v1.HotSpot
@@ -1447,27 +1447,27 @@ var file_cmd_internal_server_admin_adminpb_scheduler_proto_depIdxs = []int32{
 	0,  // [0:8] is the sub-list for field type_name
 }
 
-func init() { file_cmd_internal_server_admin_adminpb_scheduler_proto_init() }
-func file_cmd_internal_server_admin_adminpb_scheduler_proto_init() {
-	if File_cmd_internal_server_admin_adminpb_scheduler_proto != nil {
+func init() { file_cmd_internal_rpc_adminpb_scheduler_proto_init() }
+func file_cmd_internal_rpc_adminpb_scheduler_proto_init() {
+	if File_cmd_internal_rpc_adminpb_scheduler_proto != nil {
 		return
 	}
-	file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes[10].OneofWrappers = []any{}
+	file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc), len(file_cmd_internal_server_admin_adminpb_scheduler_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_rpc_adminpb_scheduler_proto_rawDesc), len(file_cmd_internal_rpc_adminpb_scheduler_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_cmd_internal_server_admin_adminpb_scheduler_proto_goTypes,
-		DependencyIndexes: file_cmd_internal_server_admin_adminpb_scheduler_proto_depIdxs,
-		MessageInfos:      file_cmd_internal_server_admin_adminpb_scheduler_proto_msgTypes,
+		GoTypes:           file_cmd_internal_rpc_adminpb_scheduler_proto_goTypes,
+		DependencyIndexes: file_cmd_internal_rpc_adminpb_scheduler_proto_depIdxs,
+		MessageInfos:      file_cmd_internal_rpc_adminpb_scheduler_proto_msgTypes,
 	}.Build()
-	File_cmd_internal_server_admin_adminpb_scheduler_proto = out.File
-	file_cmd_internal_server_admin_adminpb_scheduler_proto_goTypes = nil
-	file_cmd_internal_server_admin_adminpb_scheduler_proto_depIdxs = nil
+	File_cmd_internal_rpc_adminpb_scheduler_proto = out.File
+	file_cmd_internal_rpc_adminpb_scheduler_proto_goTypes = nil
+	file_cmd_internal_rpc_adminpb_scheduler_proto_depIdxs = nil
 }

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: cmd/internal/server/standby/standbypb/standby.proto
+// source: cmd/internal/rpc/standbypb/standby.proto
 
 // A standby's replicated state, and its service.
 
@@ -68,11 +68,11 @@ func (x Phase) String() string {
 }
 
 func (Phase) Descriptor() protoreflect.EnumDescriptor {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_enumTypes[0].Descriptor()
+	return file_cmd_internal_rpc_standbypb_standby_proto_enumTypes[0].Descriptor()
 }
 
 func (Phase) Type() protoreflect.EnumType {
-	return &file_cmd_internal_server_standby_standbypb_standby_proto_enumTypes[0]
+	return &file_cmd_internal_rpc_standbypb_standby_proto_enumTypes[0]
 }
 
 func (x Phase) Number() protoreflect.EnumNumber {
@@ -81,7 +81,7 @@ func (x Phase) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Phase.Descriptor instead.
 func (Phase) EnumDescriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{0}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{0}
 }
 
 type CutOverEvent_Kind int32
@@ -127,11 +127,11 @@ func (x CutOverEvent_Kind) String() string {
 }
 
 func (CutOverEvent_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_enumTypes[1].Descriptor()
+	return file_cmd_internal_rpc_standbypb_standby_proto_enumTypes[1].Descriptor()
 }
 
 func (CutOverEvent_Kind) Type() protoreflect.EnumType {
-	return &file_cmd_internal_server_standby_standbypb_standby_proto_enumTypes[1]
+	return &file_cmd_internal_rpc_standbypb_standby_proto_enumTypes[1]
 }
 
 func (x CutOverEvent_Kind) Number() protoreflect.EnumNumber {
@@ -140,7 +140,7 @@ func (x CutOverEvent_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CutOverEvent_Kind.Descriptor instead.
 func (CutOverEvent_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{4, 0}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{4, 0}
 }
 
 // State is a setting of the placement machine.
@@ -180,7 +180,7 @@ type State struct {
 
 func (x *State) Reset() {
 	*x = State{}
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[0]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -192,7 +192,7 @@ func (x *State) String() string {
 func (*State) ProtoMessage() {}
 
 func (x *State) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[0]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -205,7 +205,7 @@ func (x *State) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use State.ProtoReflect.Descriptor instead.
 func (*State) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{0}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *State) GetPhase() Phase {
@@ -328,7 +328,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[1]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -340,7 +340,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[1]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -353,7 +353,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{1}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{1}
 }
 
 type StatusResponse struct {
@@ -383,7 +383,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[2]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -395,7 +395,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[2]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -408,7 +408,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{2}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *StatusResponse) GetState() *State {
@@ -518,7 +518,7 @@ type CutOverRequest struct {
 
 func (x *CutOverRequest) Reset() {
 	*x = CutOverRequest{}
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[3]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -530,7 +530,7 @@ func (x *CutOverRequest) String() string {
 func (*CutOverRequest) ProtoMessage() {}
 
 func (x *CutOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[3]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -543,7 +543,7 @@ func (x *CutOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutOverRequest.ProtoReflect.Descriptor instead.
 func (*CutOverRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{3}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CutOverRequest) GetStart() *CutOverRequest_Start {
@@ -571,7 +571,7 @@ type CutOverEvent struct {
 
 func (x *CutOverEvent) Reset() {
 	*x = CutOverEvent{}
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[4]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -583,7 +583,7 @@ func (x *CutOverEvent) String() string {
 func (*CutOverEvent) ProtoMessage() {}
 
 func (x *CutOverEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[4]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +596,7 @@ func (x *CutOverEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutOverEvent.ProtoReflect.Descriptor instead.
 func (*CutOverEvent) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{4}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CutOverEvent) GetKind() CutOverEvent_Kind {
@@ -673,7 +673,7 @@ type AbortRequest struct {
 
 func (x *AbortRequest) Reset() {
 	*x = AbortRequest{}
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[5]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -685,7 +685,7 @@ func (x *AbortRequest) String() string {
 func (*AbortRequest) ProtoMessage() {}
 
 func (x *AbortRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[5]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -698,7 +698,7 @@ func (x *AbortRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortRequest.ProtoReflect.Descriptor instead.
 func (*AbortRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{5}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AbortRequest) GetAttempt() uint64 {
@@ -728,7 +728,7 @@ type AbortResponse struct {
 
 func (x *AbortResponse) Reset() {
 	*x = AbortResponse{}
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[6]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -740,7 +740,7 @@ func (x *AbortResponse) String() string {
 func (*AbortResponse) ProtoMessage() {}
 
 func (x *AbortResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[6]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -753,7 +753,7 @@ func (x *AbortResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortResponse.ProtoReflect.Descriptor instead.
 func (*AbortResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AbortResponse) GetState() *State {
@@ -787,7 +787,7 @@ type ForceRequest struct {
 
 func (x *ForceRequest) Reset() {
 	*x = ForceRequest{}
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[7]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -799,7 +799,7 @@ func (x *ForceRequest) String() string {
 func (*ForceRequest) ProtoMessage() {}
 
 func (x *ForceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[7]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -812,7 +812,7 @@ func (x *ForceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRequest.ProtoReflect.Descriptor instead.
 func (*ForceRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ForceRequest) GetDryRun() bool {
@@ -846,7 +846,7 @@ type ForceResponse struct {
 
 func (x *ForceResponse) Reset() {
 	*x = ForceResponse{}
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[8]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -858,7 +858,7 @@ func (x *ForceResponse) String() string {
 func (*ForceResponse) ProtoMessage() {}
 
 func (x *ForceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[8]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -871,7 +871,7 @@ func (x *ForceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceResponse.ProtoReflect.Descriptor instead.
 func (*ForceResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ForceResponse) GetBefore() *StatusResponse {
@@ -934,7 +934,7 @@ type CutOverRequest_Start struct {
 
 func (x *CutOverRequest_Start) Reset() {
 	*x = CutOverRequest_Start{}
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[9]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -946,7 +946,7 @@ func (x *CutOverRequest_Start) String() string {
 func (*CutOverRequest_Start) ProtoMessage() {}
 
 func (x *CutOverRequest_Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes[9]
+	mi := &file_cmd_internal_rpc_standbypb_standby_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -959,7 +959,7 @@ func (x *CutOverRequest_Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutOverRequest_Start.ProtoReflect.Descriptor instead.
 func (*CutOverRequest_Start) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP(), []int{3, 0}
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP(), []int{3, 0}
 }
 
 func (x *CutOverRequest_Start) GetAttempt() uint64 {
@@ -983,11 +983,11 @@ func (x *CutOverRequest_Start) GetFenceTimeoutMs() int64 {
 	return 0
 }
 
-var File_cmd_internal_server_standby_standbypb_standby_proto protoreflect.FileDescriptor
+var File_cmd_internal_rpc_standbypb_standby_proto protoreflect.FileDescriptor
 
-const file_cmd_internal_server_standby_standbypb_standby_proto_rawDesc = "" +
+const file_cmd_internal_rpc_standbypb_standby_proto_rawDesc = "" +
 	"\n" +
-	"3cmd/internal/server/standby/standbypb/standby.proto\x12\x10braid.standby.v1\"\xaf\x04\n" +
+	"(cmd/internal/rpc/standbypb/standby.proto\x12\x10braid.standby.v1\"\xaf\x04\n" +
 	"\x05State\x12-\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x17.braid.standby.v1.PhaseR\x05phase\x12%\n" +
 	"\x0esource_cluster\x18\x02 \x01(\x04R\rsourceCluster\x12\x16\n" +
@@ -1087,23 +1087,23 @@ const file_cmd_internal_server_standby_standbypb_standby_proto_rawDesc = "" +
 	"\x06Status\x12\x1f.braid.standby.v1.StatusRequest\x1a .braid.standby.v1.StatusResponse\x12O\n" +
 	"\aCutOver\x12 .braid.standby.v1.CutOverRequest\x1a\x1e.braid.standby.v1.CutOverEvent(\x010\x01\x12H\n" +
 	"\x05Abort\x12\x1e.braid.standby.v1.AbortRequest\x1a\x1f.braid.standby.v1.AbortResponse\x12H\n" +
-	"\x05Force\x12\x1e.braid.standby.v1.ForceRequest\x1a\x1f.braid.standby.v1.ForceResponseB-Z+braid/cmd/internal/server/standby/standbypbb\x06proto3"
+	"\x05Force\x12\x1e.braid.standby.v1.ForceRequest\x1a\x1f.braid.standby.v1.ForceResponseB\"Z braid/cmd/internal/rpc/standbypbb\x06proto3"
 
 var (
-	file_cmd_internal_server_standby_standbypb_standby_proto_rawDescOnce sync.Once
-	file_cmd_internal_server_standby_standbypb_standby_proto_rawDescData []byte
+	file_cmd_internal_rpc_standbypb_standby_proto_rawDescOnce sync.Once
+	file_cmd_internal_rpc_standbypb_standby_proto_rawDescData []byte
 )
 
-func file_cmd_internal_server_standby_standbypb_standby_proto_rawDescGZIP() []byte {
-	file_cmd_internal_server_standby_standbypb_standby_proto_rawDescOnce.Do(func() {
-		file_cmd_internal_server_standby_standbypb_standby_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_cmd_internal_server_standby_standbypb_standby_proto_rawDesc), len(file_cmd_internal_server_standby_standbypb_standby_proto_rawDesc)))
+func file_cmd_internal_rpc_standbypb_standby_proto_rawDescGZIP() []byte {
+	file_cmd_internal_rpc_standbypb_standby_proto_rawDescOnce.Do(func() {
+		file_cmd_internal_rpc_standbypb_standby_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_cmd_internal_rpc_standbypb_standby_proto_rawDesc), len(file_cmd_internal_rpc_standbypb_standby_proto_rawDesc)))
 	})
-	return file_cmd_internal_server_standby_standbypb_standby_proto_rawDescData
+	return file_cmd_internal_rpc_standbypb_standby_proto_rawDescData
 }
 
-var file_cmd_internal_server_standby_standbypb_standby_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
-var file_cmd_internal_server_standby_standbypb_standby_proto_goTypes = []any{
+var file_cmd_internal_rpc_standbypb_standby_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_cmd_internal_rpc_standbypb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_cmd_internal_rpc_standbypb_standby_proto_goTypes = []any{
 	(Phase)(0),                   // 0: braid.standby.v1.Phase
 	(CutOverEvent_Kind)(0),       // 1: braid.standby.v1.CutOverEvent.Kind
 	(*State)(nil),                // 2: braid.standby.v1.State
@@ -1117,7 +1117,7 @@ var file_cmd_internal_server_standby_standbypb_standby_proto_goTypes = []any{
 	(*ForceResponse)(nil),        // 10: braid.standby.v1.ForceResponse
 	(*CutOverRequest_Start)(nil), // 11: braid.standby.v1.CutOverRequest.Start
 }
-var file_cmd_internal_server_standby_standbypb_standby_proto_depIdxs = []int32{
+var file_cmd_internal_rpc_standbypb_standby_proto_depIdxs = []int32{
 	0,  // 0: braid.standby.v1.State.phase:type_name -> braid.standby.v1.Phase
 	2,  // 1: braid.standby.v1.StatusResponse.state:type_name -> braid.standby.v1.State
 	11, // 2: braid.standby.v1.CutOverRequest.start:type_name -> braid.standby.v1.CutOverRequest.Start
@@ -1139,27 +1139,27 @@ var file_cmd_internal_server_standby_standbypb_standby_proto_depIdxs = []int32{
 	0,  // [0:6] is the sub-list for field type_name
 }
 
-func init() { file_cmd_internal_server_standby_standbypb_standby_proto_init() }
-func file_cmd_internal_server_standby_standbypb_standby_proto_init() {
-	if File_cmd_internal_server_standby_standbypb_standby_proto != nil {
+func init() { file_cmd_internal_rpc_standbypb_standby_proto_init() }
+func file_cmd_internal_rpc_standbypb_standby_proto_init() {
+	if File_cmd_internal_rpc_standbypb_standby_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_server_standby_standbypb_standby_proto_rawDesc), len(file_cmd_internal_server_standby_standbypb_standby_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_rpc_standbypb_standby_proto_rawDesc), len(file_cmd_internal_rpc_standbypb_standby_proto_rawDesc)),
 			NumEnums:      2,
 			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_cmd_internal_server_standby_standbypb_standby_proto_goTypes,
-		DependencyIndexes: file_cmd_internal_server_standby_standbypb_standby_proto_depIdxs,
-		EnumInfos:         file_cmd_internal_server_standby_standbypb_standby_proto_enumTypes,
-		MessageInfos:      file_cmd_internal_server_standby_standbypb_standby_proto_msgTypes,
+		GoTypes:           file_cmd_internal_rpc_standbypb_standby_proto_goTypes,
+		DependencyIndexes: file_cmd_internal_rpc_standbypb_standby_proto_depIdxs,
+		EnumInfos:         file_cmd_internal_rpc_standbypb_standby_proto_enumTypes,
+		MessageInfos:      file_cmd_internal_rpc_standbypb_standby_proto_msgTypes,
 	}.Build()
-	File_cmd_internal_server_standby_standbypb_standby_proto = out.File
-	file_cmd_internal_server_standby_standbypb_standby_proto_goTypes = nil
-	file_cmd_internal_server_standby_standbypb_standby_proto_depIdxs = nil
+	File_cmd_internal_rpc_standbypb_standby_proto = out.File
+	file_cmd_internal_rpc_standbypb_standby_proto_goTypes = nil
+	file_cmd_internal_rpc_standbypb_standby_proto_depIdxs = nil
 }

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/task"
+	"braid/internal/raftid"
 	"braid/pd"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // DirectoryChanged reports a new directory or member table, and passes that on to Config.OnDirectory.

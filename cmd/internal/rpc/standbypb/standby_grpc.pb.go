@@ -2,7 +2,7 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             v3.21.12
-// source: cmd/internal/server/standby/standbypb/standby.proto
+// source: cmd/internal/rpc/standbypb/standby.proto
 
 // A standby's replicated state, and its service.
 
@@ -242,5 +242,5 @@ var Standby_ServiceDesc = grpc.ServiceDesc{
 			ClientStreams: true,
 		},
 	},
-	Metadata: "cmd/internal/server/standby/standbypb/standby.proto",
+	Metadata: "cmd/internal/rpc/standbypb/standby.proto",
 }

@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/peercall"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/raftid"
+	"braid/internal/rpcid"
 	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/raftstore/transport"
 	"braid/region/regionpb"
 )

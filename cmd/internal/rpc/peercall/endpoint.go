@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"braid/cmd/internal/base/task"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 )
 

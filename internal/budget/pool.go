@@ -17,7 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"braid/router/stage"
+	"braid/internal/stage"
 )
 
 var (

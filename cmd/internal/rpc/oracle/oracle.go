@@ -13,12 +13,12 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/base/task"
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 	"braid/raftstore/wal"
 	"braid/region/host"

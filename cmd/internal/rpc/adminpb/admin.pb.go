@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: cmd/internal/server/admin/adminpb/admin.proto
+// source: cmd/internal/rpc/adminpb/admin.proto
 
 // The admin service of a node: what is where, and moving leaders and replicas. It is served beside
 // etcd's services on the client URLs and is not part of etcd's API.
@@ -60,11 +60,11 @@ func (x Peer_Role) String() string {
 }
 
 func (Peer_Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_enumTypes[0].Descriptor()
+	return file_cmd_internal_rpc_adminpb_admin_proto_enumTypes[0].Descriptor()
 }
 
 func (Peer_Role) Type() protoreflect.EnumType {
-	return &file_cmd_internal_server_admin_adminpb_admin_proto_enumTypes[0]
+	return &file_cmd_internal_rpc_adminpb_admin_proto_enumTypes[0]
 }
 
 func (x Peer_Role) Number() protoreflect.EnumNumber {
@@ -73,7 +73,7 @@ func (x Peer_Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Peer_Role.Descriptor instead.
 func (Peer_Role) EnumDescriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{3, 0}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{3, 0}
 }
 
 type ListRegionsRequest struct {
@@ -90,7 +90,7 @@ type ListRegionsRequest struct {
 
 func (x *ListRegionsRequest) Reset() {
 	*x = ListRegionsRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[0]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -102,7 +102,7 @@ func (x *ListRegionsRequest) String() string {
 func (*ListRegionsRequest) ProtoMessage() {}
 
 func (x *ListRegionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[0]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -115,7 +115,7 @@ func (x *ListRegionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRegionsRequest.ProtoReflect.Descriptor instead.
 func (*ListRegionsRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{0}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *ListRegionsRequest) GetFrom() []byte {
@@ -150,7 +150,7 @@ type ListRegionsResponse struct {
 
 func (x *ListRegionsResponse) Reset() {
 	*x = ListRegionsResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[1]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -162,7 +162,7 @@ func (x *ListRegionsResponse) String() string {
 func (*ListRegionsResponse) ProtoMessage() {}
 
 func (x *ListRegionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[1]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -175,7 +175,7 @@ func (x *ListRegionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRegionsResponse.ProtoReflect.Descriptor instead.
 func (*ListRegionsResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{1}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ListRegionsResponse) GetRegions() []*Region {
@@ -213,7 +213,7 @@ type Region struct {
 
 func (x *Region) Reset() {
 	*x = Region{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[2]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -225,7 +225,7 @@ func (x *Region) String() string {
 func (*Region) ProtoMessage() {}
 
 func (x *Region) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[2]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -238,7 +238,7 @@ func (x *Region) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Region.ProtoReflect.Descriptor instead.
 func (*Region) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{2}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Region) GetId() uint64 {
@@ -343,7 +343,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[3]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -355,7 +355,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[3]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -368,7 +368,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{3}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Peer) GetReplica() uint64 {
@@ -402,7 +402,7 @@ type TransferRegionRequest struct {
 
 func (x *TransferRegionRequest) Reset() {
 	*x = TransferRegionRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[4]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -414,7 +414,7 @@ func (x *TransferRegionRequest) String() string {
 func (*TransferRegionRequest) ProtoMessage() {}
 
 func (x *TransferRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[4]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -427,7 +427,7 @@ func (x *TransferRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferRegionRequest.ProtoReflect.Descriptor instead.
 func (*TransferRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{4}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TransferRegionRequest) GetRegion() uint64 {
@@ -452,7 +452,7 @@ type TransferRegionResponse struct {
 
 func (x *TransferRegionResponse) Reset() {
 	*x = TransferRegionResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[5]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -464,7 +464,7 @@ func (x *TransferRegionResponse) String() string {
 func (*TransferRegionResponse) ProtoMessage() {}
 
 func (x *TransferRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[5]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -477,7 +477,7 @@ func (x *TransferRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferRegionResponse.ProtoReflect.Descriptor instead.
 func (*TransferRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{5}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{5}
 }
 
 type SplitRegionRequest struct {
@@ -489,7 +489,7 @@ type SplitRegionRequest struct {
 
 func (x *SplitRegionRequest) Reset() {
 	*x = SplitRegionRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[6]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -501,7 +501,7 @@ func (x *SplitRegionRequest) String() string {
 func (*SplitRegionRequest) ProtoMessage() {}
 
 func (x *SplitRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[6]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -514,7 +514,7 @@ func (x *SplitRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitRegionRequest.ProtoReflect.Descriptor instead.
 func (*SplitRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SplitRegionRequest) GetKey() []byte {
@@ -534,7 +534,7 @@ type SplitRegionResponse struct {
 
 func (x *SplitRegionResponse) Reset() {
 	*x = SplitRegionResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[7]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +546,7 @@ func (x *SplitRegionResponse) String() string {
 func (*SplitRegionResponse) ProtoMessage() {}
 
 func (x *SplitRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[7]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +559,7 @@ func (x *SplitRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitRegionResponse.ProtoReflect.Descriptor instead.
 func (*SplitRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SplitRegionResponse) GetRegion() uint64 {
@@ -584,7 +584,7 @@ type PDStatusRequest struct {
 
 func (x *PDStatusRequest) Reset() {
 	*x = PDStatusRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[8]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -596,7 +596,7 @@ func (x *PDStatusRequest) String() string {
 func (*PDStatusRequest) ProtoMessage() {}
 
 func (x *PDStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[8]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -609,7 +609,7 @@ func (x *PDStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PDStatusRequest.ProtoReflect.Descriptor instead.
 func (*PDStatusRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{8}
 }
 
 type PDStatusResponse struct {
@@ -633,7 +633,7 @@ type PDStatusResponse struct {
 
 func (x *PDStatusResponse) Reset() {
 	*x = PDStatusResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[9]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -645,7 +645,7 @@ func (x *PDStatusResponse) String() string {
 func (*PDStatusResponse) ProtoMessage() {}
 
 func (x *PDStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[9]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -658,7 +658,7 @@ func (x *PDStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PDStatusResponse.ProtoReflect.Descriptor instead.
 func (*PDStatusResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{9}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PDStatusResponse) GetClusterId() uint64 {
@@ -766,7 +766,7 @@ type Store struct {
 
 func (x *Store) Reset() {
 	*x = Store{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[10]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -778,7 +778,7 @@ func (x *Store) String() string {
 func (*Store) ProtoMessage() {}
 
 func (x *Store) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[10]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -791,7 +791,7 @@ func (x *Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Store.ProtoReflect.Descriptor instead.
 func (*Store) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{10}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Store) GetId() uint64 {
@@ -845,7 +845,7 @@ type TransferPDRequest struct {
 
 func (x *TransferPDRequest) Reset() {
 	*x = TransferPDRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[11]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -857,7 +857,7 @@ func (x *TransferPDRequest) String() string {
 func (*TransferPDRequest) ProtoMessage() {}
 
 func (x *TransferPDRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[11]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -870,7 +870,7 @@ func (x *TransferPDRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferPDRequest.ProtoReflect.Descriptor instead.
 func (*TransferPDRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TransferPDRequest) GetStore() uint64 {
@@ -888,7 +888,7 @@ type TransferPDResponse struct {
 
 func (x *TransferPDResponse) Reset() {
 	*x = TransferPDResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[12]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -900,7 +900,7 @@ func (x *TransferPDResponse) String() string {
 func (*TransferPDResponse) ProtoMessage() {}
 
 func (x *TransferPDResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[12]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -913,7 +913,7 @@ func (x *TransferPDResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferPDResponse.ProtoReflect.Descriptor instead.
 func (*TransferPDResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{12}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{12}
 }
 
 type MoveRegionRequest struct {
@@ -927,7 +927,7 @@ type MoveRegionRequest struct {
 
 func (x *MoveRegionRequest) Reset() {
 	*x = MoveRegionRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[13]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -939,7 +939,7 @@ func (x *MoveRegionRequest) String() string {
 func (*MoveRegionRequest) ProtoMessage() {}
 
 func (x *MoveRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[13]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -952,7 +952,7 @@ func (x *MoveRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveRegionRequest.ProtoReflect.Descriptor instead.
 func (*MoveRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{13}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MoveRegionRequest) GetRegion() uint64 {
@@ -984,7 +984,7 @@ type MoveRegionResponse struct {
 
 func (x *MoveRegionResponse) Reset() {
 	*x = MoveRegionResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[14]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -996,7 +996,7 @@ func (x *MoveRegionResponse) String() string {
 func (*MoveRegionResponse) ProtoMessage() {}
 
 func (x *MoveRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[14]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1009,7 +1009,7 @@ func (x *MoveRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveRegionResponse.ProtoReflect.Descriptor instead.
 func (*MoveRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{14}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{14}
 }
 
 type CancelMoveRequest struct {
@@ -1021,7 +1021,7 @@ type CancelMoveRequest struct {
 
 func (x *CancelMoveRequest) Reset() {
 	*x = CancelMoveRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[15]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1033,7 +1033,7 @@ func (x *CancelMoveRequest) String() string {
 func (*CancelMoveRequest) ProtoMessage() {}
 
 func (x *CancelMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[15]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1046,7 +1046,7 @@ func (x *CancelMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMoveRequest.ProtoReflect.Descriptor instead.
 func (*CancelMoveRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{15}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CancelMoveRequest) GetRegion() uint64 {
@@ -1064,7 +1064,7 @@ type CancelMoveResponse struct {
 
 func (x *CancelMoveResponse) Reset() {
 	*x = CancelMoveResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[16]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1076,7 +1076,7 @@ func (x *CancelMoveResponse) String() string {
 func (*CancelMoveResponse) ProtoMessage() {}
 
 func (x *CancelMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[16]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1089,7 +1089,7 @@ func (x *CancelMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMoveResponse.ProtoReflect.Descriptor instead.
 func (*CancelMoveResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{16}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{16}
 }
 
 type MergeRegionsRequest struct {
@@ -1102,7 +1102,7 @@ type MergeRegionsRequest struct {
 
 func (x *MergeRegionsRequest) Reset() {
 	*x = MergeRegionsRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[17]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1114,7 +1114,7 @@ func (x *MergeRegionsRequest) String() string {
 func (*MergeRegionsRequest) ProtoMessage() {}
 
 func (x *MergeRegionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[17]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1127,7 +1127,7 @@ func (x *MergeRegionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeRegionsRequest.ProtoReflect.Descriptor instead.
 func (*MergeRegionsRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{17}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MergeRegionsRequest) GetLeft() uint64 {
@@ -1152,7 +1152,7 @@ type MergeRegionsResponse struct {
 
 func (x *MergeRegionsResponse) Reset() {
 	*x = MergeRegionsResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[18]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1164,7 @@ func (x *MergeRegionsResponse) String() string {
 func (*MergeRegionsResponse) ProtoMessage() {}
 
 func (x *MergeRegionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[18]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1177,7 @@ func (x *MergeRegionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeRegionsResponse.ProtoReflect.Descriptor instead.
 func (*MergeRegionsResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{18}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{18}
 }
 
 type CancelMergeRequest struct {
@@ -1189,7 +1189,7 @@ type CancelMergeRequest struct {
 
 func (x *CancelMergeRequest) Reset() {
 	*x = CancelMergeRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[19]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1201,7 @@ func (x *CancelMergeRequest) String() string {
 func (*CancelMergeRequest) ProtoMessage() {}
 
 func (x *CancelMergeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[19]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1214,7 @@ func (x *CancelMergeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMergeRequest.ProtoReflect.Descriptor instead.
 func (*CancelMergeRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{19}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CancelMergeRequest) GetRegion() uint64 {
@@ -1232,7 +1232,7 @@ type CancelMergeResponse struct {
 
 func (x *CancelMergeResponse) Reset() {
 	*x = CancelMergeResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[20]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1244,7 @@ func (x *CancelMergeResponse) String() string {
 func (*CancelMergeResponse) ProtoMessage() {}
 
 func (x *CancelMergeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[20]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1257,7 @@ func (x *CancelMergeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMergeResponse.ProtoReflect.Descriptor instead.
 func (*CancelMergeResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{20}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{20}
 }
 
 type MergeStatus struct {
@@ -1272,7 +1272,7 @@ type MergeStatus struct {
 
 func (x *MergeStatus) Reset() {
 	*x = MergeStatus{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[21]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1284,7 @@ func (x *MergeStatus) String() string {
 func (*MergeStatus) ProtoMessage() {}
 
 func (x *MergeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[21]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1297,7 @@ func (x *MergeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeStatus.ProtoReflect.Descriptor instead.
 func (*MergeStatus) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{21}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MergeStatus) GetLeft() uint64 {
@@ -1338,7 +1338,7 @@ type DrainStoreRequest struct {
 
 func (x *DrainStoreRequest) Reset() {
 	*x = DrainStoreRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[22]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1350,7 @@ func (x *DrainStoreRequest) String() string {
 func (*DrainStoreRequest) ProtoMessage() {}
 
 func (x *DrainStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[22]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1363,7 @@ func (x *DrainStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainStoreRequest.ProtoReflect.Descriptor instead.
 func (*DrainStoreRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{22}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DrainStoreRequest) GetStore() uint64 {
@@ -1388,7 +1388,7 @@ type DrainStoreResponse struct {
 
 func (x *DrainStoreResponse) Reset() {
 	*x = DrainStoreResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[23]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1400,7 @@ func (x *DrainStoreResponse) String() string {
 func (*DrainStoreResponse) ProtoMessage() {}
 
 func (x *DrainStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[23]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1413,7 @@ func (x *DrainStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainStoreResponse.ProtoReflect.Descriptor instead.
 func (*DrainStoreResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{23}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{23}
 }
 
 type ReplaceStoreRequest struct {
@@ -1426,7 +1426,7 @@ type ReplaceStoreRequest struct {
 
 func (x *ReplaceStoreRequest) Reset() {
 	*x = ReplaceStoreRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[24]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1438,7 @@ func (x *ReplaceStoreRequest) String() string {
 func (*ReplaceStoreRequest) ProtoMessage() {}
 
 func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[24]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1451,7 @@ func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceStoreRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceStoreRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{24}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReplaceStoreRequest) GetStore() uint64 {
@@ -1478,7 +1478,7 @@ type ReplaceStoreResponse struct {
 
 func (x *ReplaceStoreResponse) Reset() {
 	*x = ReplaceStoreResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[25]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1490,7 +1490,7 @@ func (x *ReplaceStoreResponse) String() string {
 func (*ReplaceStoreResponse) ProtoMessage() {}
 
 func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[25]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1503,7 +1503,7 @@ func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceStoreResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceStoreResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{25}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReplaceStoreResponse) GetStore() uint64 {
@@ -1531,7 +1531,7 @@ type RemoveStoresRequest struct {
 
 func (x *RemoveStoresRequest) Reset() {
 	*x = RemoveStoresRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[26]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1543,7 +1543,7 @@ func (x *RemoveStoresRequest) String() string {
 func (*RemoveStoresRequest) ProtoMessage() {}
 
 func (x *RemoveStoresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[26]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1556,7 +1556,7 @@ func (x *RemoveStoresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStoresRequest.ProtoReflect.Descriptor instead.
 func (*RemoveStoresRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{26}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RemoveStoresRequest) GetStores() []uint64 {
@@ -1589,7 +1589,7 @@ type RemoveStoresResponse struct {
 
 func (x *RemoveStoresResponse) Reset() {
 	*x = RemoveStoresResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[27]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1601,7 +1601,7 @@ func (x *RemoveStoresResponse) String() string {
 func (*RemoveStoresResponse) ProtoMessage() {}
 
 func (x *RemoveStoresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[27]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1614,7 +1614,7 @@ func (x *RemoveStoresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStoresResponse.ProtoReflect.Descriptor instead.
 func (*RemoveStoresResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{27}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RemoveStoresResponse) GetWaiting() string {
@@ -1632,7 +1632,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[28]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +1644,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[28]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,7 +1657,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{28}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{28}
 }
 
 type ClusterStatusResponse struct {
@@ -1680,7 +1680,7 @@ type ClusterStatusResponse struct {
 
 func (x *ClusterStatusResponse) Reset() {
 	*x = ClusterStatusResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[29]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1692,7 +1692,7 @@ func (x *ClusterStatusResponse) String() string {
 func (*ClusterStatusResponse) ProtoMessage() {}
 
 func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[29]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1705,7 +1705,7 @@ func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStatusResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{29}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ClusterStatusResponse) GetClusterVersion() uint32 {
@@ -1804,7 +1804,7 @@ type WaitCount struct {
 
 func (x *WaitCount) Reset() {
 	*x = WaitCount{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[30]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1816,7 +1816,7 @@ func (x *WaitCount) String() string {
 func (*WaitCount) ProtoMessage() {}
 
 func (x *WaitCount) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[30]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1829,7 +1829,7 @@ func (x *WaitCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCount.ProtoReflect.Descriptor instead.
 func (*WaitCount) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{30}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WaitCount) GetStore() uint64 {
@@ -1866,7 +1866,7 @@ type VoterCounts struct {
 
 func (x *VoterCounts) Reset() {
 	*x = VoterCounts{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[31]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1878,7 +1878,7 @@ func (x *VoterCounts) String() string {
 func (*VoterCounts) ProtoMessage() {}
 
 func (x *VoterCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[31]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1891,7 +1891,7 @@ func (x *VoterCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VoterCounts.ProtoReflect.Descriptor instead.
 func (*VoterCounts) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{31}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *VoterCounts) GetPerRegion() uint32 {
@@ -1942,7 +1942,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[32]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1954,7 +1954,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[32]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1967,7 +1967,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{32}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StoreStatus) GetId() uint64 {
@@ -2069,7 +2069,7 @@ type StoreDisk struct {
 
 func (x *StoreDisk) Reset() {
 	*x = StoreDisk{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[33]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2081,7 +2081,7 @@ func (x *StoreDisk) String() string {
 func (*StoreDisk) ProtoMessage() {}
 
 func (x *StoreDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[33]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2094,7 +2094,7 @@ func (x *StoreDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreDisk.ProtoReflect.Descriptor instead.
 func (*StoreDisk) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{33}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StoreDisk) GetLogicalBytes() uint64 {
@@ -2153,7 +2153,7 @@ type MoveStatus struct {
 
 func (x *MoveStatus) Reset() {
 	*x = MoveStatus{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[34]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2165,7 +2165,7 @@ func (x *MoveStatus) String() string {
 func (*MoveStatus) ProtoMessage() {}
 
 func (x *MoveStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[34]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2178,7 +2178,7 @@ func (x *MoveStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveStatus.ProtoReflect.Descriptor instead.
 func (*MoveStatus) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{34}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MoveStatus) GetRegion() uint64 {
@@ -2231,7 +2231,7 @@ type ConvertRequest struct {
 
 func (x *ConvertRequest) Reset() {
 	*x = ConvertRequest{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[35]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2243,7 +2243,7 @@ func (x *ConvertRequest) String() string {
 func (*ConvertRequest) ProtoMessage() {}
 
 func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[35]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2256,7 +2256,7 @@ func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertRequest.ProtoReflect.Descriptor instead.
 func (*ConvertRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{35}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{35}
 }
 
 type ConvertResponse struct {
@@ -2269,7 +2269,7 @@ type ConvertResponse struct {
 
 func (x *ConvertResponse) Reset() {
 	*x = ConvertResponse{}
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[36]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +2281,7 @@ func (x *ConvertResponse) String() string {
 func (*ConvertResponse) ProtoMessage() {}
 
 func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[36]
+	mi := &file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +2294,7 @@ func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertResponse.ProtoReflect.Descriptor instead.
 func (*ConvertResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP(), []int{36}
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ConvertResponse) GetConverted() bool {
@@ -2304,11 +2304,11 @@ func (x *ConvertResponse) GetConverted() bool {
 	return false
 }
 
-var File_cmd_internal_server_admin_adminpb_admin_proto protoreflect.FileDescriptor
+var File_cmd_internal_rpc_adminpb_admin_proto protoreflect.FileDescriptor
 
-const file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc = "" +
+const file_cmd_internal_rpc_adminpb_admin_proto_rawDesc = "" +
 	"\n" +
-	"-cmd/internal/server/admin/adminpb/admin.proto\x12\x0ebraid.admin.v1\x1a1cmd/internal/server/admin/adminpb/scheduler.proto\"a\n" +
+	"$cmd/internal/rpc/adminpb/admin.proto\x12\x0ebraid.admin.v1\x1a(cmd/internal/rpc/adminpb/scheduler.proto\"a\n" +
 	"\x12ListRegionsRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\fR\x04from\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12!\n" +
@@ -2503,23 +2503,23 @@ const file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x11SetRegionReplicas\x12(.braid.admin.v1.SetRegionReplicasRequest\x1a).braid.admin.v1.SetRegionReplicasResponse\x12b\n" +
 	"\x0fSchedulerStatus\x12&.braid.admin.v1.SchedulerStatusRequest\x1a'.braid.admin.v1.SchedulerStatusResponse\x12\\\n" +
 	"\rExplainRegion\x12$.braid.admin.v1.ExplainRegionRequest\x1a%.braid.admin.v1.ExplainRegionResponse\x12J\n" +
-	"\aConvert\x12\x1e.braid.admin.v1.ConvertRequest\x1a\x1f.braid.admin.v1.ConvertResponseB)Z'braid/cmd/internal/server/admin/adminpbb\x06proto3"
+	"\aConvert\x12\x1e.braid.admin.v1.ConvertRequest\x1a\x1f.braid.admin.v1.ConvertResponseB Z\x1ebraid/cmd/internal/rpc/adminpbb\x06proto3"
 
 var (
-	file_cmd_internal_server_admin_adminpb_admin_proto_rawDescOnce sync.Once
-	file_cmd_internal_server_admin_adminpb_admin_proto_rawDescData []byte
+	file_cmd_internal_rpc_adminpb_admin_proto_rawDescOnce sync.Once
+	file_cmd_internal_rpc_adminpb_admin_proto_rawDescData []byte
 )
 
-func file_cmd_internal_server_admin_adminpb_admin_proto_rawDescGZIP() []byte {
-	file_cmd_internal_server_admin_adminpb_admin_proto_rawDescOnce.Do(func() {
-		file_cmd_internal_server_admin_adminpb_admin_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc), len(file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc)))
+func file_cmd_internal_rpc_adminpb_admin_proto_rawDescGZIP() []byte {
+	file_cmd_internal_rpc_adminpb_admin_proto_rawDescOnce.Do(func() {
+		file_cmd_internal_rpc_adminpb_admin_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_cmd_internal_rpc_adminpb_admin_proto_rawDesc), len(file_cmd_internal_rpc_adminpb_admin_proto_rawDesc)))
 	})
-	return file_cmd_internal_server_admin_adminpb_admin_proto_rawDescData
+	return file_cmd_internal_rpc_adminpb_admin_proto_rawDescData
 }
 
-var file_cmd_internal_server_admin_adminpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
-var file_cmd_internal_server_admin_adminpb_admin_proto_goTypes = []any{
+var file_cmd_internal_rpc_adminpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_cmd_internal_rpc_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_cmd_internal_rpc_adminpb_admin_proto_goTypes = []any{
 	(Peer_Role)(0),                    // 0: braid.admin.v1.Peer.Role
 	(*ListRegionsRequest)(nil),        // 1: braid.admin.v1.ListRegionsRequest
 	(*ListRegionsResponse)(nil),       // 2: braid.admin.v1.ListRegionsResponse
@@ -2570,7 +2570,7 @@ var file_cmd_internal_server_admin_adminpb_admin_proto_goTypes = []any{
 	(*SchedulerStatusResponse)(nil),   // 47: braid.admin.v1.SchedulerStatusResponse
 	(*ExplainRegionResponse)(nil),     // 48: braid.admin.v1.ExplainRegionResponse
 }
-var file_cmd_internal_server_admin_adminpb_admin_proto_depIdxs = []int32{
+var file_cmd_internal_rpc_adminpb_admin_proto_depIdxs = []int32{
 	3,  // 0: braid.admin.v1.ListRegionsResponse.regions:type_name -> braid.admin.v1.Region
 	4,  // 1: braid.admin.v1.Region.peers:type_name -> braid.admin.v1.Peer
 	0,  // 2: braid.admin.v1.Peer.role:type_name -> braid.admin.v1.Peer.Role
@@ -2628,29 +2628,29 @@ var file_cmd_internal_server_admin_adminpb_admin_proto_depIdxs = []int32{
 	0,  // [0:14] is the sub-list for field type_name
 }
 
-func init() { file_cmd_internal_server_admin_adminpb_admin_proto_init() }
-func file_cmd_internal_server_admin_adminpb_admin_proto_init() {
-	if File_cmd_internal_server_admin_adminpb_admin_proto != nil {
+func init() { file_cmd_internal_rpc_adminpb_admin_proto_init() }
+func file_cmd_internal_rpc_adminpb_admin_proto_init() {
+	if File_cmd_internal_rpc_adminpb_admin_proto != nil {
 		return
 	}
-	file_cmd_internal_server_admin_adminpb_scheduler_proto_init()
-	file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes[33].OneofWrappers = []any{}
+	file_cmd_internal_rpc_adminpb_scheduler_proto_init()
+	file_cmd_internal_rpc_adminpb_admin_proto_msgTypes[33].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc), len(file_cmd_internal_server_admin_adminpb_admin_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_rpc_adminpb_admin_proto_rawDesc), len(file_cmd_internal_rpc_adminpb_admin_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_cmd_internal_server_admin_adminpb_admin_proto_goTypes,
-		DependencyIndexes: file_cmd_internal_server_admin_adminpb_admin_proto_depIdxs,
-		EnumInfos:         file_cmd_internal_server_admin_adminpb_admin_proto_enumTypes,
-		MessageInfos:      file_cmd_internal_server_admin_adminpb_admin_proto_msgTypes,
+		GoTypes:           file_cmd_internal_rpc_adminpb_admin_proto_goTypes,
+		DependencyIndexes: file_cmd_internal_rpc_adminpb_admin_proto_depIdxs,
+		EnumInfos:         file_cmd_internal_rpc_adminpb_admin_proto_enumTypes,
+		MessageInfos:      file_cmd_internal_rpc_adminpb_admin_proto_msgTypes,
 	}.Build()
-	File_cmd_internal_server_admin_adminpb_admin_proto = out.File
-	file_cmd_internal_server_admin_adminpb_admin_proto_goTypes = nil
-	file_cmd_internal_server_admin_adminpb_admin_proto_depIdxs = nil
+	File_cmd_internal_rpc_adminpb_admin_proto = out.File
+	file_cmd_internal_rpc_adminpb_admin_proto_goTypes = nil
+	file_cmd_internal_rpc_adminpb_admin_proto_depIdxs = nil
 }

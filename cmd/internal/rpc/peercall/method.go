@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"braid/raftstore/raftid"
+	"braid/internal/raftid"
 	"braid/raftstore/transport"
 )
 

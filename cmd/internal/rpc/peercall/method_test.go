@@ -11,10 +11,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"braid/cmd/internal/server/peercall"
-	"braid/cmd/internal/server/peercall/peercalltest"
+	"braid/cmd/internal/rpc/peercall"
+	"braid/cmd/internal/rpc/peercall/peercalltest"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 type number = wrapperspb.UInt64Value

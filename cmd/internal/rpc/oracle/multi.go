@@ -9,11 +9,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/internal/raftid"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 	"braid/region"
 	"braid/region/regionpb"

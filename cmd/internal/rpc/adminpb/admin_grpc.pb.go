@@ -2,7 +2,7 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             v3.21.12
-// source: cmd/internal/server/admin/adminpb/admin.proto
+// source: cmd/internal/rpc/adminpb/admin.proto
 
 // The admin service of a node: what is where, and moving leaders and replicas. It is served beside
 // etcd's services on the client URLs and is not part of etcd's API.
@@ -818,5 +818,5 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
-	Metadata: "cmd/internal/server/admin/adminpb/admin.proto",
+	Metadata: "cmd/internal/rpc/adminpb/admin.proto",
 }

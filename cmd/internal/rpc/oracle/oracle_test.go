@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/task"
-	"braid/cmd/internal/server/oracle"
-	"braid/cmd/internal/server/oracle/oracletest"
+	"braid/cmd/internal/rpc/oracle"
+	"braid/cmd/internal/rpc/oracle/oracletest"
 	"braid/gateway/auth"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
