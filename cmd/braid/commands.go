@@ -36,7 +36,7 @@ func rootCommand() *cobra.Command {
 	}
 	root.FParseErrWhitelist.UnknownFlags = true // report an unknown command, not its flags
 	root.SetFlagErrorFunc(flagError)
-	root.AddCommand(doctorCommand(), usageCommand(), limitCommand(), regionCommand(), storeCommand(), operatorCommand(), schedulerCommand(), pdCommand(), clusterCommand(), backupCommand(), restoreCommand(), recoverCommand(), debugCommand(), benchCommand(), combineOrderCommand())
+	root.AddCommand(doctorCommand(), usageCommand(), limitCommand(), regionCommand(), storeCommand(), operatorCommand(), schedulerCommand(), pdCommand(), clusterCommand(), backupCommand(), restoreCommand(), recoverCommand(), debugCommand(), benchCommand())
 	root.AddCommand(standbyCommand(), statefulSetCommand())
 	root.AddCommand(etcdProxyCommand("gateway"), etcdProxyCommand("grpc-proxy"))
 	cli.UseNotation(root)

@@ -21,14 +21,13 @@ import (
 
 // withoutResult lists the commands that print no result of their own, and so have no JSON.
 var withoutResult = map[string]string{
-	"statefulset start":          "becomes the node, which logs",
-	"statefulset shrink":         "logs",
-	"statefulset rollout":        "logs",
-	"statefulset zone":           "writes a file",
-	"experimental-combine-order": "writes a file",
-	"bench delay-helper":         "is a subprocess of bench compare",
-	"gateway":                    "names etcd's command in an error",
-	"grpc-proxy":                 "names etcd's command in an error",
+	"statefulset start":   "becomes the node, which logs",
+	"statefulset shrink":  "logs",
+	"statefulset rollout": "logs",
+	"statefulset zone":    "writes a file",
+	"bench delay-helper":  "is a subprocess of bench compare",
+	"gateway":             "names etcd's command in an error",
+	"grpc-proxy":          "names etcd's command in an error",
 }
 
 const smallLoad = " --clients=2 --conns=1 --count=4"

@@ -12,7 +12,6 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/disk/diskspace"
 	"braid/cmd/internal/corruption/repair"
-	"braid/cmd/internal/server/orderlog"
 	"braid/raftstore/wal"
 )
 
@@ -31,7 +30,10 @@ const (
 	outgoingDir  = "old"
 )
 
-var oldParts = []string{datadir.IdentityFile, datadir.WALDir, datadir.StateDir, datadir.RestoredFile, orderlog.Dir}
+// etcdDir is left by an import from etcd, or by an earlier release that recorded its order for tests.
+const etcdDir = "member"
+
+var oldParts = []string{datadir.IdentityFile, datadir.WALDir, datadir.StateDir, datadir.RestoredFile, etcdDir}
 
 func backupDir(dir string, generation uint64) string {
 	return filepath.Join(dir, fmt.Sprintf("pre-recovery-%016x", generation))

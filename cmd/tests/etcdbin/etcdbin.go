@@ -62,6 +62,24 @@ var buildBraid = sync.OnceValues(func() (string, error) {
 	return path, BuildBraid(repositoryDir(), path)
 })
 
+// RecordingBraid returns the path of a braid whose nodes record the committed order: $BRAID_RECORDING_BIN if set, else
+// built from the repository. The overlay only adds files, so the build reuses the compiled dependencies.
+func RecordingBraid() (string, error) {
+	if path := os.Getenv("BRAID_RECORDING_BIN"); path != "" {
+		return filepath.Abs(path)
+	}
+	return buildRecordingBraid()
+}
+
+var buildRecordingBraid = sync.OnceValues(func() (string, error) {
+	dir, err := Dir()
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "braid-recording")
+	return path, build(shippingGo(), repositoryDir(), path, "./cmd/braid", "-overlay=cmd/internal/testonly/orderlog/testdata/overlay/overlay.json")
+})
+
 // BuildBraid builds the braid of a source tree with the settings of the binary that ships.
 func BuildBraid(source, path string) error {
 	return build(shippingGo(), source, path, "./cmd/braid")

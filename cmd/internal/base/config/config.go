@@ -116,8 +116,6 @@ type Config struct {
 	StoreRepairAfter time.Duration
 	SingleGroup      bool
 	Standby          Standby
-	// CommittedOrder records the committed order for checkers (orderlog); for tests.
-	CommittedOrder bool
 
 	// TLS.
 	ClientTLS              transport.TLSInfo

@@ -46,8 +46,6 @@ func (c *Config) checkStandby() error {
 		return errors.New("--standby-user needs a password: add --standby-password-file, or write NAME:PASSWORD")
 	case len(c.SplitKeys) > 0:
 		return errors.New(`--standby-of and --region-split-keys exclude each other: a standby is one group; run "braid region split" after its promotion`)
-	case c.CommittedOrder:
-		return errors.New("--standby-of and --experimental-committed-order exclude each other")
 	}
 	return nil
 }

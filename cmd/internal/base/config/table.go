@@ -140,9 +140,6 @@ var Table = []Flag{
 	{Name: "expect-zone", Kind: Bool, Default: "false", hidden: true,
 		Usage: "Have the doctor report this node if it has no zone. The chart's pods set it.",
 		value: boolean(func(c *Config) *bool { return &c.ExpectZone })},
-	{Name: "experimental-committed-order", Kind: Bool, Default: "false", hidden: true,
-		Usage: "For tests only: record the commit order in the data directory, in etcd's WAL format. Must be set from the first start.",
-		value: boolean(func(c *Config) *bool { return &c.CommittedOrder })},
 
 	// Standby: our own flags.
 	{Name: "standby-of", Kind: List, Usage: "Client URLs of an etcd or Braid cluster. A new cluster copies and follows it, and refuses writes until \"braid standby promote\". Ignored afterwards.",

@@ -122,8 +122,7 @@ func (n *Node) openLeases() {
 	cluster := leaseCluster{n.store, n.host, n.net, n.oracle}
 	n.leases = leasesvc.NewService(leasesvc.Config{
 		Store: leaseStore{router.Expirer{Router: n.router}, n.users, &n.serving}, Cluster: cluster, Prober: cluster,
-		// The record of the committed order is in etcd's terms, where each lease ends at a revision of its own.
-		OneByOne: n.initialMode() == pdpb.SingleGroup || n.cfg.CommittedOrder,
+		OneByOne: n.initialMode() == pdpb.SingleGroup || n.observer != nil,
 		Options:  leaseOptions(election),
 		// etcd's: one and a half election timeouts, in whole seconds.
 		MinTTL: int64((3*election/2 + time.Second - 1) / time.Second),

@@ -38,7 +38,6 @@ import (
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/members"
 	"braid/cmd/internal/server/member/peering"
-	"braid/cmd/internal/server/orderlog"
 	"braid/cmd/internal/server/standby"
 	"braid/cmd/internal/server/store"
 	"braid/cmd/internal/server/usage"
@@ -88,8 +87,8 @@ type Node struct {
 	pins      *pin.Service
 	gateway   *gateway.Server
 	watches   *watchsvc.Hub
-	sources   *remote.Service    // feeds watches
-	order     *orderlog.Recorder // nil unless a test asked for the record
+	sources   *remote.Service // feeds watches
+	observer  orderObserver   // nil outside tests
 	leases    *leasesvc.Service
 	router    *router.Router
 

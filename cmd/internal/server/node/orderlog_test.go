@@ -9,16 +9,22 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/server/orderlog"
-	"braid/cmd/internal/server/orderlog/orderlogtest"
+	"braid/cmd/internal/testonly/orderlog"
+	"braid/cmd/internal/testonly/orderlog/orderlogtest"
 )
+
+// recordOrder connects a node to the order log, as the test build's overlay does.
+func recordOrder(n *Node) (orderObserver, error) {
+	return orderlog.Observe(orderlog.Node{Config: n.cfg, Self: n.self, Mode: n.initialMode(), Engine: n.engine, Host: n.host, Fail: n.fail})
+}
 
 // TestCommittedOrder: all nodes record the same, through a restart.
 func TestCommittedOrder(t *testing.T) {
 	t.Parallel() // it mostly waits
 	for name, shape := range map[string]func(*config.Config){"regions": splitAt("c", "m"), "single group": singleGroupMode} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, 3, shape, func(c *config.Config) { c.CommittedOrder = true })
+			c := newCluster(t, 3, shape)
+			c.tune.observe = recordOrder
 			c.start(c.nodes...)
 			n := c.nodes[0]
 			for _, key := range []string{"a", "n", "d"} {
@@ -61,14 +67,16 @@ func TestCommittedOrder(t *testing.T) {
 				"7 grant 7; 8 put b; 9 put n; 10 revoke 7; 11 grant 8; 12 revoke 8; 13 put last; "
 			for _, n := range c.nodes {
 				var got string
+				var err error
 				for began := time.Now(); got != want && time.Since(began) < patience; {
-					if got = orderlogtest.Read(t, n.cfg.DataDir); !strings.HasPrefix(want, got) {
+					got, err = orderlogtest.List(n.cfg.DataDir)
+					if !strings.HasPrefix(want, got) {
 						break
 					}
 					<-time.After(20 * time.Millisecond)
 				}
 				if got != want {
-					t.Errorf("%s recorded %s\nwant %s", n.cfg.Name, got, want)
+					t.Errorf("%s recorded %s (%v)\nwant %s", n.cfg.Name, got, err, want)
 				}
 			}
 		})
@@ -82,8 +90,23 @@ func TestCommittedOrderFromTheStart(t *testing.T) {
 	c.start(n)
 	n.put("a", "1")
 	c.stop(n)
-	n.cfg.CommittedOrder = true
+	c.tune.observe = recordOrder
 	if err := n.tryStart(within(t)); !errors.Is(err, orderlog.ErrHole) {
 		t.Errorf("started: %v", err)
+	}
+}
+
+// Earlier releases had a flag for the order log, and their directories may still hold one.
+func TestDirectoryWithCommittedOrderOpens(t *testing.T) {
+	c := newCluster(t, 1)
+	n := c.nodes[0]
+	c.tune.observe = recordOrder
+	c.start(n)
+	n.put("a", "1")
+	c.stop(n)
+	c.tune.observe = nil
+	c.start(n)
+	if resp, err := n.kv.Range(within(t), &pb.RangeRequest{Key: []byte("a")}); err != nil || resp.Count != 1 {
+		t.Errorf("got %v, %v", resp, err)
 	}
 }

@@ -46,9 +46,6 @@ func (n *Node) importEtcd(ctx context.Context) error {
 		Dir: etcddir.Dir{Data: n.cfg.DataDir, WAL: n.cfg.WALDir}, PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs),
 		ForceNewCluster: n.cfg.ForceNewCluster, Logger: n.log,
 	}
-	if _, err := os.Stat(im.Dir.Database()); err == nil && n.cfg.CommittedOrder {
-		return fmt.Errorf("recording the committed order would overwrite etcd's WAL in %s", im.Dir.Member())
-	}
 	return im.Run(ctx)
 }
 

@@ -23,7 +23,6 @@ import (
 	"braid/cmd/internal/server/usage"
 	"braid/gateway"
 	"braid/internal/budget"
-	"braid/pd"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/transport"
@@ -33,10 +32,12 @@ import (
 // openServices creates the components between storage and the gateway, each after those that it uses. Only callbacks
 // point to later ones, and none fires before startServices.
 func (n *Node) openServices(dial transport.Config) error {
-	if n.cfg.CommittedOrder {
-		if err := n.openOrderLog(); err != nil {
+	if n.tuning.observe != nil {
+		o, err := n.tuning.observe(n)
+		if err != nil {
 			return err
 		}
+		n.observer = o
 	}
 	if err := n.openNetwork(dial); err != nil {
 		return err
@@ -103,10 +104,8 @@ func (n *Node) startServices() error {
 	} {
 		n.tasks.Go(run)
 	}
-	if n.order != nil {
-		n.tasks.Go(func(ctx context.Context) {
-			n.order.Run(ctx, recordedStore{n.self, n.oracle, n.store, n.host}.completeThrough)
-		})
+	if n.observer != nil {
+		n.tasks.Go(func(ctx context.Context) { n.observer.Run(ctx, n.oracle, n.store) })
 	}
 	return nil
 }
@@ -134,8 +133,8 @@ func (n *Node) closeServices(context.Context) (err error) {
 	if n.leases != nil {
 		n.leases.Close()
 	}
-	if n.order != nil {
-		err = errors.Join(err, n.order.Close())
+	if n.observer != nil {
+		err = errors.Join(err, n.observer.Close())
 	}
 	if n.watches != nil {
 		n.watches.Close()
@@ -160,13 +159,13 @@ func (n *Node) openOracle() (err error) {
 			n.watches.Poke()
 			n.sources.OrderAdvanced()
 		},
-		OnMultiGroup: func() { n.leases.SetOneByOne(n.cfg.CommittedOrder) },
+		OnMultiGroup: func() { n.leases.SetOneByOne(n.observer != nil) },
 	}
 	if n.restored != nil {
 		cfg.MinTerm = n.restored.Term
 	}
-	if n.order != nil {
-		cfg.OnStart, cfg.OnApply = n.order.PDStarted, func(e *pd.Entry, res pd.Result) { recordEvents(n.order, e, res) }
+	if n.observer != nil {
+		n.observer.ObservePD(&cfg)
 	}
 	n.oracle, err = oracle.New(cfg)
 	return err
@@ -200,8 +199,8 @@ func (n *Node) openStore() {
 
 func (n *Node) observeReplica(h *host.Replica) host.Observer {
 	o := host.WatchObserver(h, n.sources)
-	if n.order != nil {
-		recordReplica(n.order, h, &o)
+	if n.observer != nil {
+		n.observer.ObserveReplica(h, &o)
 	}
 	leaseFeed{n.leases, n.engine, n.standby, n.fail}.observe(h, &o)
 	o.Leader = n.leaderLog.Region()

@@ -26,6 +26,8 @@ type tuning struct {
 	store.Tuning
 
 	onBound func() // see StartNotify; may be nil
+	// observe is called before the node applies anything; may be nil.
+	observe func(*Node) (orderObserver, error)
 	// wrapSettings lets a test delay what the node knows of users and roles; may be nil.
 	wrapSettings func(*oracle.Settings) auth.Settings
 	// adjustGateway, connections and watchersMax let a test reach the limits on clients. Zero values change nothing.
@@ -62,7 +64,7 @@ type tuning struct {
 
 func defaultTuning() tuning {
 	return tuning{
-		Tuning: store.DefaultTuning(), scheduler: placement.DefaultPolicy(),
+		Tuning: store.DefaultTuning(), scheduler: placement.DefaultPolicy(), observe: defaultObserver,
 		pinTTL: 30 * time.Second, refusedFor: 2 * time.Second, handOverMax: 800 * time.Millisecond,
 	}
 }

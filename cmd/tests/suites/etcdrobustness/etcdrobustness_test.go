@@ -41,7 +41,7 @@ func TestPartition(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	bin, err := etcdbin.Braid()
+	bin, err := etcdbin.RecordingBraid()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestPartition(t *testing.T) {
 
 // TestRound runs a round, and then judges it with planted faults: each must be found.
 func TestRound(t *testing.T) {
-	bin, err := etcdbin.Braid()
+	bin, err := etcdbin.RecordingBraid()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +139,7 @@ func TestNodeExit(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs a cluster")
 	}
-	bin, err := etcdbin.Braid()
+	bin, err := etcdbin.RecordingBraid()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,8 +4,8 @@
 // included), every guarantee of watches, and reads of the past against a replay.
 //
 // The validators learn what became of unanswered requests, and what watchers had to see, from the
-// committed order that each node records in the format of etcd's write-ahead log
-// (--experimental-committed-order); etcd's own reader reads it. That the nodes recorded the same
+// committed order that each node of a test build records in the format of etcd's write-ahead log;
+// etcd's own reader reads it. That the nodes recorded the same
 // order is checked first.
 //
 // The key space is split so that the keys of each traffic profile lie in five regions. Nodes live
@@ -35,7 +35,7 @@ func main() {
 	flag.IntVar(&o.nodes, "nodes", largecluster.Members, "number of nodes; the default is the large cluster. Regions have three replicas, so moves need more")
 	flag.StringVar(&o.profile, "profile", "", "run only profiles whose name contains this")
 	flag.StringVar(&o.fault, "fault", "", "do only faults whose name contains this")
-	flag.StringVar(&o.binary, "binary", "", "braid binary (default: built from this repository)")
+	flag.StringVar(&o.binary, "binary", "", "braid binary that records the committed order (default: built from this repository)")
 	flag.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()%1e9), "seed of the first round: which fault, which victim")
 	flag.StringVar(&o.dir, "dir", "", "folder for data and reports (default: a temporary one)")
 	flag.BoolVar(&o.loopback, "loopback", false, "no network namespaces, and so no partitions")
@@ -84,7 +84,7 @@ func run(ctx context.Context, o options) (failed int, err error) {
 		return 0, fmt.Errorf("-nodes must be at least %d", replicas)
 	}
 	if o.binary == "" {
-		if o.binary, err = etcdbin.Braid(); err != nil {
+		if o.binary, err = etcdbin.RecordingBraid(); err != nil {
 			return 0, err
 		}
 	}

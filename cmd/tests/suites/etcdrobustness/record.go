@@ -30,7 +30,7 @@ func (r *round) record(ctx context.Context) ([]model.EtcdRequest, error) {
 		dirs = append(dirs, n.DataDir())
 	}
 	dirs = append(dirs, r.formerDirs...)
-	if out, err := exec.CommandContext(ctx, r.bin, append([]string{"experimental-combine-order"}, dirs...)...).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, r.bin, append([]string{"combine-order"}, dirs...)...).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("failed to combine the nodes' records: %w: %s", err, out)
 	}
 	// Each node's own log must be a prefix of the combined one.

@@ -80,7 +80,7 @@ func (r *round) run(ctx context.Context) (err error) {
 	if r.log, err = cfg.Build(); err != nil {
 		return err
 	}
-	args := append(largecluster.Flags(r.profile.splits), control.Begin(r.seed), "--experimental-committed-order",
+	args := append(largecluster.Flags(r.profile.splits), control.Begin(r.seed),
 		// As the suite starts its clusters. While a region has no leader its writes fail, reads do not,
 		// and the search for a linearization suffers from every write that had no answer.
 		"--watch-progress-notify-interval=100ms", "--heartbeat-interval=50", "--election-timeout=500",

@@ -58,10 +58,7 @@ func Combine(out string, dataDirs []string) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
 	}
-	if err := os.Mkdir(dir, 0o700); err != nil { // never replace an existing log
-		return err
-	}
-	w, err := createWAL(dir)
+	w, err := createWAL(dir) // fails if there is a log
 	if err != nil {
 		return err
 	}

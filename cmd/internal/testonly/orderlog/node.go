@@ -1,19 +1,22 @@
-package node
+package orderlog
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"math"
+	"os"
 	"slices"
 	"time"
 
+	"braid/cmd/internal/backup/etcddir"
+	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/oracle"
-	"braid/cmd/internal/server/orderlog"
 	"braid/cmd/internal/server/store"
 	"braid/internal/raftid"
 	"braid/mvcc"
+	"braid/mvcc/engine"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -22,11 +25,34 @@ import (
 	"braid/region/regionpb"
 )
 
-// openOrderLog opens the record of the committed order, before anything can be applied.
-func (n *Node) openOrderLog() error {
-	positions, err := n.engine.Positions()
+// Node is a node that has opened its storage, and has not applied anything yet.
+type Node struct {
+	Config *config.Config
+	Self   raftid.StoreID
+	Mode   pdpb.Mode // in which the cluster was created
+	Engine *engine.Engine
+	Host   *host.Host
+	Fail   func(error)
+}
+
+// Observer connects a node to its Recorder.
+type Observer struct {
+	node Node
+	rec  *Recorder
+}
+
+// Observe opens a node's record.
+func Observe(n Node) (*Observer, error) {
+	if n.Config.Standby.Enabled() {
+		return nil, errors.New("orderlog: a standby cannot record the committed order")
+	}
+	imported := etcddir.Dir{Data: n.Config.DataDir}
+	if _, err := os.Stat(imported.Database()); err == nil {
+		return nil, fmt.Errorf("orderlog: the record would overwrite etcd's WAL in %s", imported.Member())
+	}
+	positions, err := n.Engine.Positions()
 	if err != nil {
-		return fmt.Errorf("reading the replicas' positions: %w", err)
+		return nil, fmt.Errorf("orderlog: failed to read the replicas' positions: %w", err)
 	}
 	fresh := true
 	for id, data := range positions {
@@ -35,22 +61,38 @@ func (n *Node) openOrderLog() error {
 		}
 		pos, err := regionpb.DecodePosition(data)
 		if err != nil {
-			return fmt.Errorf("position of region %d: %w", id, err)
+			return nil, fmt.Errorf("orderlog: position of region %d: %w", id, err)
 		}
 		fresh = fresh && pos.Item == 0
 	}
-	n.order, err = orderlog.Open(orderlog.Config{DataDir: n.cfg.DataDir, Fresh: fresh, Sparse: n.initialMode() == pdpb.SingleGroup, Logger: n.log, Fatal: n.fail})
+	single := n.Mode == pdpb.SingleGroup
+	rec, err := Open(Config{DataDir: n.Config.DataDir, Fresh: fresh, Sparse: single, Logger: n.Config.Log(), Fatal: n.Fail})
 	if err != nil {
-		return fmt.Errorf("the record of the committed order: %w", err)
+		return nil, err
 	}
-	if n.initialMode() == pdpb.SingleGroup {
-		n.order.PDStarted(math.MaxUint64) // its events come with the entries
+	if single {
+		rec.PDStarted(math.MaxUint64) // its events come with the entries
 	}
-	return nil
+	return &Observer{n, rec}, nil
 }
 
-// recordReplica makes a replica tell the record what it applies.
-func recordReplica(r *orderlog.Recorder, h *host.Replica, o *host.Observer) {
+// Run writes the log until ctx ends.
+func (ob *Observer) Run(ctx context.Context, o *oracle.Oracle, s *store.Store) {
+	ob.rec.Run(ctx, recordedStore{ob.node.Self, o, s, ob.node.Host}.completeThrough)
+}
+
+// Close closes the record.
+func (ob *Observer) Close() error { return ob.rec.Close() }
+
+// ObservePD records what the local replica of PD applies.
+func (ob *Observer) ObservePD(cfg *oracle.Config) {
+	cfg.OnStart = ob.rec.PDStarted
+	cfg.OnApply = func(e *pd.Entry, res pd.Result) { recordEvents(ob.rec, e, res) }
+}
+
+// ObserveReplica records what a region's replica applies.
+func (ob *Observer) ObserveReplica(h *host.Replica, o *host.Observer) {
+	r := ob.rec
 	o.Applied = func(index, _ uint64, it *pdpb.Item, e *regionpb.Entry, rev mvcc.Revision, void bool) {
 		r.Applied(h.ID(), index, it, e, rev, void)
 	}
@@ -65,8 +107,8 @@ func recordReplica(r *orderlog.Recorder, h *host.Replica, o *host.Observer) {
 	}
 }
 
-// recordEvents records what the placement machine decided in a cut.
-func recordEvents(r *orderlog.Recorder, e *pd.Entry, res pd.Result) {
+// recordEvents records the compactions that PD accepted in a cut.
+func recordEvents(r *Recorder, e *pd.Entry, res pd.Result) {
 	if res.Cut == nil || e.Cut == nil {
 		return
 	}
@@ -97,7 +139,7 @@ func (s recordedStore) completeThrough(ctx context.Context, cut pdpb.Cut) error 
 	// Checked after the wait, during which a replica may have been removed.
 	for _, d := range s.oracle.Directory().Regions {
 		if _, local := d.PeerOn(s.self); !local || d.NextReplica != 0 {
-			return fmt.Errorf("%w: region %d is remote or its replicas have changed", orderlog.ErrPartial, d.ID)
+			return fmt.Errorf("%w: region %d is remote or its replicas have changed", ErrPartial, d.ID)
 		}
 	}
 	return err

@@ -3,8 +3,8 @@
 // an etcd that had executed the same requests one after another. etcd's robustness suite reads
 // that file to replay what a store did, and compares watches and old reads with the replay.
 //
-// It exists for tests. A node writes the record only when a hidden flag asks for it; it costs a
-// file write for each applied entry and a question to pd for each batch, and it is never shortened.
+// The binary that ships does not link this package. testdata/overlay adds it to a test build, whose nodes always
+// record. That costs a file write for each applied entry, and the record is never shortened.
 //
 // The record is made of what replicas apply, not of what watches deliver, so that a fault in the
 // way to the watchers cannot hide itself. Its life:
@@ -22,9 +22,6 @@
 // and the file stays a prefix of what the other nodes record. Any other hole is an error (ErrHole).
 // The log also ends on a node that lacks a replica. The journal continues in both cases, and Combine
 // builds the whole log from the journals of all nodes.
-//
-// The formats of etcd's log are written by hand (wal.go). etcd's own package would bring its server
-// module, and with it process-wide metrics, into the product for the sake of a test.
 //
 // A Recorder may be used from any goroutine; its state is guarded by one mutex.
 package orderlog
@@ -117,14 +114,17 @@ func Open(cfg Config) (*Recorder, error) {
 	}
 	r.merge.last = 1 // a fresh store
 	dir := filepath.Join(cfg.DataDir, Dir)
-	if err := os.MkdirAll(filepath.Join(dir, "wal"), 0o700); err != nil {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 	path := filepath.Join(dir, journalName)
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) && !cfg.Fresh {
 		return nil, fmt.Errorf("%w: the store in %s was used without it; it can only begin with a new store", ErrHole, cfg.DataDir)
 	}
-	var err error
+	err := os.RemoveAll(filepath.Join(dir, "wal")) // it is derived from the journal
+	if err != nil {
+		return nil, err
+	}
 	if r.wal, err = createWAL(filepath.Join(dir, "wal")); err != nil {
 		return nil, err
 	}

@@ -5,7 +5,7 @@ import (
 	"io/fs"
 	"testing"
 
-	"braid/cmd/internal/server/orderlog/orderlogtest"
+	"braid/cmd/internal/testonly/orderlog/orderlogtest"
 )
 
 func TestCombine(t *testing.T) {

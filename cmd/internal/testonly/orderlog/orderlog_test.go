@@ -10,15 +10,15 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/server/orderlog/orderlogtest"
+	"braid/cmd/internal/testonly/orderlog/orderlogtest"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 )
 
-// TestWALIsEtcds compares the log with what etcd's own writer made of the same requests.
+// TestWALIsEtcds compares the log with the one that etcd 3.7.3 writes for the same requests.
 func TestWALIsEtcds(t *testing.T) {
-	dir := t.TempDir()
+	dir := filepath.Join(t.TempDir(), "wal")
 	w, err := createWAL(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func TestWALIsEtcds(t *testing.T) {
 	if err := w.close(); err != nil {
 		t.Fatal(err)
 	}
-	got, err := os.ReadFile(filepath.Join(dir, walName))
+	got, err := os.ReadFile(filepath.Join(dir, "0000000000000000-0000000000000000.wal"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,26 +44,28 @@ func TestWALIsEtcds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	const preallocated = "\x00"
+	got, want = bytes.TrimRight(got, preallocated), bytes.TrimRight(want, preallocated)
 	if !bytes.Equal(got, want) {
 		t.Errorf("the log differs from etcd's:\n%x\n%x", got, want)
 	}
 }
 
-// store feeds recorders what the replicas of two regions and a member of pd would.
-type store struct {
+// fakeStore feeds recorders what the replicas of two regions and a member of pd would.
+type fakeStore struct {
 	t    *testing.T
 	dir  string
 	rec  *Recorder
 	died error
 }
 
-func (s *store) open(fresh bool) error {
+func (s *fakeStore) open(fresh bool) error {
 	r, err := Open(Config{DataDir: s.dir, Fresh: fresh, Fatal: func(err error) { s.died = err }})
 	s.rec = r
 	return err
 }
 
-func (s *store) reopen() {
+func (s *fakeStore) reopen() {
 	s.t.Helper()
 	if err := s.rec.Close(); err != nil {
 		s.t.Fatal(err)
@@ -74,7 +76,7 @@ func (s *store) reopen() {
 }
 
 // entry is a put of each key, each a command of its own.
-func (s *store) entry(id pdpb.RegionID, n uint64, cut pdpb.Cut, index uint64, rev mvcc.Revision, keys ...string) {
+func (s *fakeStore) entry(id pdpb.RegionID, n uint64, cut pdpb.Cut, index uint64, rev mvcc.Revision, keys ...string) {
 	e := regionpb.Entry{}
 	for _, k := range keys {
 		c := regionpb.Command{}
@@ -86,13 +88,13 @@ func (s *store) entry(id pdpb.RegionID, n uint64, cut pdpb.Cut, index uint64, re
 	s.rec.Applied(id, index, &pdpb.Item{Region: id, N: n, Cut: cut}, &e, rev, false)
 }
 
-func (s *store) commit(id pdpb.RegionID, n uint64, cut pdpb.Cut, rev mvcc.Revision, sub int64, key string) {
+func (s *fakeStore) commit(id pdpb.RegionID, n uint64, cut pdpb.Cut, rev mvcc.Revision, sub int64, key string) {
 	p := &regionpb.Prepared{Attempt: 9, Effects: []regionpb.Effect{{Key: []byte(key), Delete: true}}, Subs: []int64{sub}}
 	s.rec.Decided(id, &pdpb.Item{Region: id, N: n, Cut: cut}, p, pdpb.Decision{Attempt: 9, Commit: true, Rev: rev})
 }
 
 // lease is an entry that writes a lease's record, or ends the lease and deletes keys.
-func (s *store) lease(id pdpb.RegionID, n uint64, cut pdpb.Cut, index uint64, rev mvcc.Revision, lease int64, rec *regionpb.LeaseRecord, keys ...string) {
+func (s *fakeStore) lease(id pdpb.RegionID, n uint64, cut pdpb.Cut, index uint64, rev mvcc.Revision, lease int64, rec *regionpb.LeaseRecord, keys ...string) {
 	e := regionpb.Entry{Commands: []regionpb.Command{{Records: []regionpb.RecordEffect{leaseRecord(lease, rec)}}}}
 	for _, k := range keys {
 		e.Commands[0].Effects = append(e.Commands[0].Effects, regionpb.Effect{Key: []byte(k), Delete: true, Detach: lease})
@@ -109,7 +111,7 @@ func leaseRecord(lease int64, rec *regionpb.LeaseRecord) regionpb.RecordEffect {
 }
 
 // ends is a region's part of the end of a lease in an attempt; home says that the record is there.
-func (s *store) ends(id pdpb.RegionID, n uint64, cut pdpb.Cut, attempt pdpb.AttemptID, rev mvcc.Revision, lease int64, home bool, keys ...string) {
+func (s *fakeStore) ends(id pdpb.RegionID, n uint64, cut pdpb.Cut, attempt pdpb.AttemptID, rev mvcc.Revision, lease int64, home bool, keys ...string) {
 	p := &regionpb.Prepared{Attempt: attempt, Records: []regionpb.RecordEffect{{Key: regionpb.RegisteredKey([]byte("m"), lease)}}}
 	if home {
 		p.Records[0] = leaseRecord(lease, nil)
@@ -122,34 +124,34 @@ func (s *store) ends(id pdpb.RegionID, n uint64, cut pdpb.Cut, attempt pdpb.Atte
 }
 
 // first is the store's beginning: two regions in cuts 1 and 2, a transaction over both, a compaction.
-func (s *store) first() {
+func (s *fakeStore) first() {
 	s.entry(2, 1, 1, 11, 3, "x", "", "y") // before region 1, whose revisions come first
 	s.entry(1, 1, 1, 7, 1, "a", "b")
 	s.commit(2, 2, 2, 6, 0, "x")
 	s.commit(1, 2, 2, 6, 1, "a")
 }
 
-func (s *store) events() {
+func (s *fakeStore) events() {
 	s.rec.PDApplied(1)
 	s.rec.Compacted(2, 0, 4)
 	s.rec.PDApplied(2)
 }
 
 // through writes the log as Run does.
-func (s *store) through(cut pdpb.Cut) error {
+func (s *fakeStore) through(cut pdpb.Cut) error {
 	s.rec.mu.Lock()
 	defer s.rec.mu.Unlock()
 	return s.rec.advance(cut)
 }
 
 // log reads the requests back.
-func (s *store) log() string {
+func (s *fakeStore) log() string {
 	s.t.Helper()
 	return orderlogtest.Read(s.t, s.dir)
 }
 
-func newStore(t *testing.T) *store {
-	s := &store{t: t, dir: t.TempDir()}
+func newStore(t *testing.T) *fakeStore {
+	s := &fakeStore{t: t, dir: t.TempDir()}
 	if err := s.open(true); err != nil {
 		t.Fatal(err)
 	}
@@ -272,26 +274,26 @@ func TestTornFrame(t *testing.T) {
 
 // TestHoles: what would make the record a lie is an error, and a snapshot ends it.
 func TestHoles(t *testing.T) {
-	for name, tc := range map[string]func(s *store) error{
-		"a revision": func(s *store) error { s.entry(1, 1, 1, 7, 2, "a"); return s.through(1) },
-		"an item":    func(s *store) error { s.entry(1, 2, 1, 7, 1, "a"); return s.died },
-		"a part of a transaction twice": func(s *store) error {
+	for name, tc := range map[string]func(s *fakeStore) error{
+		"a revision": func(s *fakeStore) error { s.entry(1, 1, 1, 7, 2, "a"); return s.through(1) },
+		"an item":    func(s *fakeStore) error { s.entry(1, 2, 1, 7, 1, "a"); return s.died },
+		"a part of a transaction twice": func(s *fakeStore) error {
 			s.entry(1, 1, 1, 7, 1, "a")
 			s.entry(2, 1, 1, 7, 1, "b")
 			return s.through(1)
 		},
-		"a lease that never began": func(s *store) error { s.lease(1, 1, 1, 7, 1, 70, nil); return s.through(1) },
-		"the place of a grant": func(s *store) error {
+		"a lease that never began": func(s *fakeStore) error { s.lease(1, 1, 1, 7, 1, 70, nil); return s.through(1) },
+		"the place of a grant": func(s *fakeStore) error {
 			s.lease(1, 1, 1, 7, 2, 70, &regionpb.LeaseRecord{TTL: 60})
 			return s.through(1)
 		},
-		"an end with two revisions": func(s *store) error {
+		"an end with two revisions": func(s *fakeStore) error {
 			s.lease(1, 1, 1, 7, 1, 70, &regionpb.LeaseRecord{TTL: 60})
 			s.ends(1, 2, 2, 9, 2, 70, true, "a")
 			s.ends(2, 1, 2, 9, 3, 70, false, "x")
 			return s.through(2)
 		},
-		"a store that was used without": func(s *store) error {
+		"a store that was used without": func(s *fakeStore) error {
 			s.rec.Close()
 			if err := os.Remove(filepath.Join(s.dir, Dir, "order.journal")); err != nil {
 				return err

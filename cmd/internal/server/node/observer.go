@@ -1,0 +1,21 @@
+package node
+
+import (
+	"context"
+
+	"braid/cmd/internal/rpc/oracle"
+	"braid/cmd/internal/server/store"
+	"braid/region/host"
+)
+
+// orderObserver lets a checker follow what a node applies. An observed node ends each lease at a revision of its
+// own, as etcd does, so that the checker can use etcd's model.
+type orderObserver interface {
+	ObservePD(*oracle.Config)
+	ObserveReplica(*host.Replica, *host.Observer)
+	Run(context.Context, *oracle.Oracle, *store.Store)
+	Close() error
+}
+
+// defaultObserver is nil unless a test build sets it.
+var defaultObserver func(*Node) (orderObserver, error)
