@@ -206,6 +206,9 @@ func TestCutOverRefusesAKeyWithoutItsLease(t *testing.T) {
 	leases := pb.NewLeaseClient(source.conn)
 	c.noError(second(leases.LeaseGrant(within(t), &pb.LeaseGrantRequest{ID: 99, TTL: 600})))
 	c.noError(second(source.kv.Put(within(t), &pb.PutRequest{Key: []byte("o"), Lease: 99})))
+	// The put also updates the lease's record in another region, which may apply it after the response. A listing
+	// waits for that.
+	c.noError(second(leases.LeaseLeases(within(t), &pb.LeaseLeasesRequest{})))
 	b := source.n.engine.NewBatch()
 	c.noError(errors.Join(b.SetRecord(regionpb.LeaseKey(99), nil), b.Commit(), b.Close()))
 	c.awaitStandby(8)
