@@ -16,58 +16,95 @@ const (
 	thenCommit = ", then "
 )
 
-// notDocuments selects, for git, the files on which a result depends. Models, alert rules and dashboards lie under
-// docs too, so a document is known by its type.
-var notDocuments = []string{"--", ".", ":!*.md", ":!*.svg", ":!*.png"}
-
-// commit names what a step tests: the checked-out commit, and whatever replaces a part of it.
-func (r *runner) commit() (string, error) {
+func (r *runner) head() (string, error) {
 	head, err := r.git("rev-parse", "--short=8", "HEAD")
+	return strings.TrimSpace(head), err
+}
+
+// commitOf names what a step tests: the checked-out commit, and whatever replaces a part of it that the step uses.
+func (r *runner) commitOf(s step) (string, error) {
+	commit, err := r.head()
 	if err != nil {
 		return "", err
 	}
-	changes, err := r.git(slices.Concat([]string{"status", "--porcelain"}, notDocuments)...)
-	if changes != "" {
-		head += replaced + "changes"
+	changed, err := r.changedSince(commit, s)
+	if changed {
+		commit += replaced + "changes"
 	}
 	if os.Getenv("BRAID_BIN") != "" {
-		head += replaced + "BRAID_BIN"
+		commit += replaced + "BRAID_BIN"
 	}
-	return head, err
+	return commit, err
 }
 
-// sameCode reports whether two commits differ only in documents. Nothing is known of a commit with replaced parts.
-func (r *runner) sameCode(a, b string) (bool, error) {
-	if strings.Contains(a+b, replaced) {
+// changedSince reports whether the checkout differs from a commit in anything that can affect a step.
+func (r *runner) changedSince(commit string, s step) (bool, error) {
+	changed, err := r.gitPaths("diff", "--name-only", "--no-renames", "--end-of-options", commit, "--")
+	if err != nil {
+		return false, err
+	}
+	added, err := r.gitPaths("ls-files", "--others", "--exclude-standard")
+	if err != nil || len(changed)+len(added) == 0 {
+		return false, err
+	}
+	in, err := r.inputsOf(s)
+	if err != nil {
+		return false, err
+	}
+	if slices.ContainsFunc(slices.Concat(changed, added), in.affectedBy) {
+		return true, nil
+	}
+	if !slices.Contains(changed, tableFile) {
 		return false, nil
 	}
-	changed, err := r.git(slices.Concat([]string{"diff", "--name-only", "--no-renames", a, b}, notDocuments)...)
-	return changed == "", err
+	table, err := r.git("show", commit+":"+tableFile)
+	if err != nil {
+		return false, err
+	}
+	// A table that this runner cannot read had other steps.
+	earlier, err := parseTier([]byte(table), s.tier)
+	return err != nil || !slices.ContainsFunc(earlier, s.checksTheSame), nil
 }
 
-// countedResults returns the results as they count for the checked-out commit: a pass of other code is outdated.
-func (r *runner) countedResults() (commit string, counted results, err error) {
-	commit, err = r.commit()
-	if err != nil {
-		return "", nil, err
+// stillHolds reports whether a pass on the named commits counts for the checkout. Nothing is known of a commit with
+// replaced parts.
+func (r *runner) stillHolds(s step, commits string) (bool, error) {
+	if strings.Contains(commits, replaced) || os.Getenv("BRAID_BIN") != "" {
+		return false, nil
 	}
-	counted = maps.Clone(r.results)
-	for name, res := range r.results {
+	for commit := range strings.SplitSeq(commits, thenCommit) {
+		changed, err := r.changedSince(commit, s)
+		if changed || err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// countedResults returns the results as they count for the checkout: a pass of other code is outdated.
+func (r *runner) countedResults(steps []step) (results, error) {
+	counted := maps.Clone(r.results)
+	for _, s := range steps {
+		res := r.results.of(s)
 		if res.Outcome != passed {
 			continue
 		}
-		for tested := range strings.SplitSeq(res.Commit, thenCommit) {
-			same, err := r.sameCode(tested, commit)
-			if err != nil {
-				return "", nil, fmt.Errorf("%w; -fresh starts over", err)
-			}
-			if !same {
-				res.Outcome = outdated
-			}
+		holds, err := r.stillHolds(s, res.Commit)
+		if err != nil {
+			return nil, fmt.Errorf("%w; fetch the commit on which %s passed, or start over with -fresh", err, s.Name)
 		}
-		counted[name] = res
+		if !holds {
+			res.Outcome = outdated
+			counted[s.Name] = res
+		}
 	}
-	return commit, counted, nil
+	return counted, nil
+}
+
+// gitPaths runs a git command that lists files.
+func (r *runner) gitPaths(command string, args ...string) ([]string, error) {
+	out, err := r.git(append([]string{command, "-z"}, args...)...)
+	return strings.FieldsFunc(out, func(c rune) bool { return c == 0 }), err
 }
 
 func (r *runner) git(args ...string) (string, error) {
@@ -76,7 +113,7 @@ func (r *runner) git(args ...string) (string, error) {
 	cmd.Dir, cmd.Stderr = r.root, &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("failed to identify the commit: %w: %s", err, strings.TrimSpace(stderr.String()))
+		return "", fmt.Errorf("git %s failed: %w: %s", args[0], err, strings.TrimSpace(stderr.String()))
 	}
-	return strings.TrimSpace(string(out)), nil
+	return string(out), nil
 }

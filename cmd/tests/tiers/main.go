@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -53,11 +54,12 @@ func (r *runner) command(ctx context.Context, args []string) error {
 	list := flags.Bool("list", false, "print the steps and their commands, and run none")
 	status := flags.Bool("status", false, "print the results so far, and run no step")
 	fresh := flags.Bool("fresh", false, "forget all earlier results")
+	from := flags.String("from", "", "take over the passes in a `file` with the printed table of another run")
 	flags.StringVar(&r.dir, "dir", filepath.Join(r.root, "bin", tier+"-check"), "directory for results and logs")
 	err := flags.Parse(args[1:])
 	if errors.Is(err, flag.ErrHelp) {
 		fmt.Fprintln(r.out, usage)
-		fmt.Fprintln(r.out, "Without steps, ci runs all of its steps, and the others those that have not passed on this commit. Named steps always run.")
+		fmt.Fprintln(r.out, "Without steps, ci runs all of its steps, and the others those that have no pass that still counts. Named steps always run.")
 		flags.SetOutput(r.out)
 		flags.PrintDefaults()
 		return nil
@@ -90,6 +92,15 @@ func (r *runner) command(ctx context.Context, args []string) error {
 			return fmt.Errorf("%w; -fresh starts over", err)
 		}
 	}
+	if *from != "" {
+		passes, err := readPasses(*from)
+		if err != nil {
+			return err
+		}
+		// A result of this machine stands, above all a failure.
+		maps.Copy(passes, r.results)
+		r.results = passes
+	}
 	if tier == ci && !*status {
 		runErr := r.runAll(ctx, chosen)
 		// Earlier results say nothing about this run.
@@ -100,7 +111,11 @@ func (r *runner) command(ctx context.Context, args []string) error {
 	if !*status {
 		runErr = r.resume(ctx, chosen, named)
 	}
-	commit, counted, err := r.countedResults()
+	commit, err := r.head()
+	if err != nil {
+		return errors.Join(runErr, err)
+	}
+	counted, err := r.countedResults(all)
 	if err != nil {
 		return errors.Join(runErr, err)
 	}
@@ -116,17 +131,24 @@ func (r *runner) resume(ctx context.Context, steps []step, named bool) error {
 	if named {
 		return r.runAll(ctx, steps)
 	}
-	commit, counted, err := r.countedResults()
+	counted, err := r.countedResults(steps)
 	if err != nil {
 		return err
 	}
-	if strings.Contains(commit, replaced) {
-		return fmt.Errorf("no pass would count for %s: commit the changes and unset BRAID_BIN, or name the steps to run", commit)
+	left := counted.notPassed(steps)
+	for _, s := range left {
+		commit, err := r.commitOf(s)
+		if err != nil {
+			return err
+		}
+		if strings.Contains(commit, replaced) {
+			return fmt.Errorf("no pass of %s would count for %s: commit the changes and unset BRAID_BIN, or name the steps to run", s.Name, commit)
+		}
 	}
-	return r.runAll(ctx, counted.notPassed(steps))
+	return r.runAll(ctx, left)
 }
 
-// report prints the table of steps, and how many have passed.
+// report prints the table of steps, how many have passed, and which are left.
 func (r *runner) report(steps []step, all results, onCommit string) error {
 	if err := writeTable(r.out, steps, all); err != nil {
 		return err
@@ -135,7 +157,11 @@ func (r *runner) report(steps []step, all results, onCommit string) error {
 	for _, s := range steps {
 		total += all.of(s).Time
 	}
+	left := all.notPassed(steps)
 	fmt.Fprintf(r.out, "\n%d of %d steps have passed%s. Their times add up to %s. The logs are in %s.\n",
-		len(steps)-len(all.notPassed(steps)), len(steps), onCommit, total.Round(time.Second), r.dir)
+		len(steps)-len(left), len(steps), onCommit, total.Round(time.Second), r.dir)
+	if len(left) > 0 {
+		fmt.Fprintf(r.out, "Steps left: %s\n", names(left))
+	}
 	return nil
 }

@@ -1,8 +1,12 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
+	"os"
+	"regexp"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -27,6 +31,30 @@ func writeTable(out io.Writer, steps []step, all results) error {
 		}
 	}
 	return w.Flush()
+}
+
+// passedRow matches the row of a pass in a table that writeTable printed, also if it is quoted or indented.
+var passedRow = regexp.MustCompile(`\| *([a-z][a-z0-9-]*) *\| *passed *\| *([0-9a-f]{8}[^|]*?) *\| *(\S*) *\| *(\S*) *\|`)
+
+// readPasses returns the passes in a file with printed tables, without their remarks.
+func readPasses(path string) (results, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	passes := results{}
+	for _, row := range passedRow.FindAllStringSubmatch(string(text), -1) {
+		elapsed, elapsedErr := time.ParseDuration(cmp.Or(row[3], "0"))
+		cpu, cpuErr := time.ParseDuration(cmp.Or(row[4], "0"))
+		if err := errors.Join(elapsedErr, cpuErr); err != nil {
+			return nil, fmt.Errorf("%s: step %s: %w", path, row[1], err)
+		}
+		passes[row[1]] = result{Outcome: passed, Commit: row[2], Time: elapsed, CPU: cpu}
+	}
+	if len(passes) == 0 {
+		return nil, fmt.Errorf("%s has no table with a step that passed", path)
+	}
+	return passes, nil
 }
 
 func seconds(d time.Duration) string {

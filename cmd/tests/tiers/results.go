@@ -21,14 +21,13 @@ const (
 	couldNotRun outcome = "COULD NOT RUN" // a need was not met
 	incomplete  outcome = "INCOMPLETE"    // tests that should have run did not
 	unfinished  outcome = "unfinished"    // still running, or interrupted
-	outdated    outcome = "outdated"      // passed, but not with the code of the checked-out commit
+	outdated    outcome = "outdated"      // passed, but something that can affect the step has changed since
 	notStarted  outcome = "not started"
 )
 
 // result is the latest run of a step.
 type result struct {
 	Outcome   outcome
-	Command   string // a result does not count for another command
 	Commit    string
 	Time, CPU time.Duration
 	Remarks   []string
@@ -67,7 +66,7 @@ func (all results) write(dir string) error {
 }
 
 func (all results) of(s step) result {
-	if r := all[s.Name]; r.Command == s.Run {
+	if r, ok := all[s.Name]; ok {
 		return r
 	}
 	return result{Outcome: notStarted}

@@ -88,11 +88,11 @@ func (r *runner) readLog(s step) (*stepLog, error) {
 }
 
 func (r *runner) run(ctx context.Context, s step) error {
-	commit, err := r.commit()
+	commit, err := r.commitOf(s)
 	if err != nil {
 		return err
 	}
-	res := result{Outcome: unfinished, Command: s.Run, Commit: commit}
+	res := result{Outcome: unfinished, Commit: commit}
 	if err := r.record(s, res); err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (r *runner) run(ctx context.Context, s step) error {
 		return err
 	}
 	res.Outcome, res.Remarks = judge(s, state.ExitCode(), stopped, log)
-	commit, err = r.commit()
+	commit, err = r.commitOf(s)
 	if err != nil {
 		return err
 	}

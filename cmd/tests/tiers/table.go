@@ -36,6 +36,11 @@ type step struct {
 	tier string
 }
 
+// checksTheSame ignores when and for how long the steps may run.
+func (s step) checksTheSame(other step) bool {
+	return s.Name == other.Name && s.script() == other.script() && fmt.Sprint(s.Skips) == fmt.Sprint(other.Skips)
+}
+
 type duration struct{ time.Duration }
 
 func (d *duration) UnmarshalText(text []byte) (err error) {
@@ -52,21 +57,29 @@ func readTier(path, tier string) ([]step, error) {
 	if err != nil {
 		return nil, err
 	}
+	steps, err := parseTier(text, tier)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return steps, nil
+}
+
+func parseTier(text []byte, tier string) ([]step, error) {
 	var table map[string][]step
 	if err := yaml.UnmarshalStrict(text, &table); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+		return nil, err
 	}
 	steps := table[tier]
 	if len(steps) == 0 {
-		return nil, fmt.Errorf("%s has no steps for %s", path, tier)
+		return nil, fmt.Errorf("there are no steps for %s", tier)
 	}
 	seen := map[string]bool{}
 	for i, s := range steps {
 		if !stepName.MatchString(s.Name) || seen[s.Name] || s.Run == "" || s.Limit.Duration <= 0 {
-			return nil, fmt.Errorf("%s: step %q needs a unique name in lower case, a command and a limit", path, s.Name)
+			return nil, fmt.Errorf("step %q needs a unique name in lower case, a command and a limit", s.Name)
 		}
 		if s.Alone && s.Lane != "" {
-			return nil, fmt.Errorf("%s: step %q runs alone, so it cannot have a lane", path, s.Name)
+			return nil, fmt.Errorf("step %q runs alone, so it cannot have a lane", s.Name)
 		}
 		seen[s.Name] = true
 		steps[i].tier = tier

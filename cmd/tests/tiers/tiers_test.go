@@ -70,7 +70,7 @@ func (r repo) read(name string) string {
 }
 
 func (r repo) git(args ...string) string {
-	return tc.Value(newRunner(r.dir, nil).git(args...))(r.t)
+	return strings.TrimSpace(tc.Value(newRunner(r.dir, nil).git(args...))(r.t))
 }
 
 func (r repo) commit() (hash string) {
@@ -163,12 +163,62 @@ func TestOnlyPassesOfThisCodeCount(t *testing.T) {
 
 	r.write("docs/design/models/a.pml", "init {}")
 	r.run("release -status", false, `\| a \| outdated `)
-	r.run("release", false, "no pass would count")
+	r.run("release", false, "no pass of a would count")
 	r.run("release b", true, `\| b \| outdated \| `+documents+`\+changes \|`, "0 of 2 steps")
 	code := r.commit()
 	r.run("release a", true, `\| a \| passed \| `+code+` \|`, `\| b \| outdated `, "1 of 2 steps")
 	r.run("release", true, "2 of 2 steps have passed on "+code)
 	r.expect("order.out", "a b b a b")
+}
+
+func TestChangeToOneSuiteRepeatsIt(t *testing.T) {
+	const table = `release:
+- {name: a, limit: 5m, run: echo a >>order.out; cat cmd/tests/suites/a/run}
+- {name: b, limit: 5m, run: echo b >>order.out; cat cmd/tests/suites/b/run}
+`
+	r := newRepo(t, table)
+	r.write("cmd/tests/suites/a/run", "1")
+	r.write("cmd/tests/suites/b/run", "1")
+	r.commit()
+	r.run("release", true)
+
+	r.write("cmd/tests/suites/b/run", "2")
+	r.run("release -status", false, `\| a \| passed `, `\| b \| outdated `, "Steps left: b\n")
+	r.commit()
+	r.run("release", true)
+	r.expect("order.out", "a b b")
+
+	r.write(tableFile, strings.NewReplacer("echo a", "echo A", "b, limit: 5m", "b, limit: 6m, lane: x").Replace(table))
+	r.commit()
+	r.run("release", true)
+	r.expect("order.out", "a b b A")
+
+	r.write("product.go", "")
+	r.commit()
+	r.run("release -status", false, "Steps left: a b\n")
+}
+
+func TestGoesOnFromAPrintedTable(t *testing.T) {
+	r := newRepo(t, `release:
+- {name: a, limit: 5m, run: echo a >>order.out}
+- {name: b, limit: 5m, run: "echo b >>order.out; [ -e fix.out ]"}
+`)
+	first := r.commit()
+	printed := r.run("release", false, "Steps left: b\n")
+	r.write("table.out", "> "+strings.ReplaceAll(printed, "\n", "\r\n> "))
+	from := "-from " + filepath.Join(r.dir, "table.out")
+	r.write("fix.out", "")
+	r.run("release -fresh "+from, true, `\| a \| passed \| `+first+` \|`, "2 of 2 steps")
+	r.run("release -status", true)
+	r.expect("order.out", "a b b")
+
+	r.write("product.go", "")
+	r.commit()
+	r.run("release -fresh -status "+from, false, `\| a \| outdated `)
+	r.write("table.out", strings.ReplaceAll(printed, first, "0123abcd"))
+	r.run("release -fresh "+from, false, "fetch the commit on which a passed")
+	r.run("release -from "+filepath.Join(r.dir, "order.out"), false, "has no table")
+	r.expect("order.out", "a b b")
 }
 
 func TestCommitDuringAStepOutdatesIt(t *testing.T) {
