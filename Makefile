@@ -21,7 +21,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # The repository's tests take minutes with the detector, so only race-full has them.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test test-long race race-full race-compile sim model fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload large doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check long-check
+.PHONY: help build install uninstall dist run etcdctl test test-long race race-full sim mutants model fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload large doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check long-check
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -46,14 +46,15 @@ run: build ## a full store on this machine, data in default.braid
 etcdctl: ## bin/etcdctl, etcd's own client
 	cd cmd/tests && $(GO) build -o $(CURDIR)/bin/etcdctl go.etcd.io/etcd/etcdctl/v3
 
-# Cluster tests mostly wait, so four run at once even on two cores.
-GO_TEST = $(SHIP_GO) test -vet=off -parallel 4 -timeout 30m
+# Cluster tests mostly wait, so four run at once even on two cores. The profile changes only speed, and makes every
+# package slower to compile.
+GO_TEST = $(SHIP_GO) test -vet=off -pgo=off -parallel 4 -timeout 30m
 
 test: ## units, rules, simulated and real clusters
 	$(GO_TEST) -short ./...
 
 test-long: ## in full, the tests that make test shortens or skips
-	args=$$($(GO) run ./cmd/internal/testonly/rules/longtests) && $(GO_TEST) $$args
+	args=$$($(SHIP_GO) run -pgo=off ./cmd/internal/testonly/rules/longtests) && $(GO_TEST) $$args
 
 # By default, every process built with the race detector sleeps for a second when it exits.
 RACE_TEST = GORACE="atexit_sleep_ms=0 $$GORACE" $(GO) test -race -vet=off -pgo=off
@@ -64,17 +65,16 @@ race: ## the short tests with the race detector (RACE_PKGS, and RACE_SKIP for pa
 race-full: ## the long ones too (RACE_PKGS, RACE_SKIP)
 	$(RACE_TEST) -p 1 -timeout 60m $(filter-out $(RACE_SKIP),$(RACE_PKGS))
 
-# Fills the build cache for race, without linking.
-race-compile:
-	@$(GO) list -race -pgo=off -export -test $(RACE_PKGS) >/dev/null
-
 # How much the simulator runs: SEEDS from SEED on, STEPS each; ranges of seeds can run side by side.
 SEED  ?= 1
 SEEDS ?= 2000
 STEPS ?= 3000
 
-sim: ## simulated clusters from seeds, and without each rule (SEED, SEEDS, STEPS)
-	$(SHIP_GO) test -vet=off ./cmd/internal/testonly/sim -count=1 -v -timeout 0 -sim.seed=$(SEED) -sim.seeds=$(SEEDS) -sim.steps=$(STEPS)
+sim: ## simulated clusters from seeds (SEED, SEEDS, STEPS)
+	$(SHIP_GO) test -vet=off -pgo=off ./cmd/internal/testonly/sim -count=1 -v -timeout 0 -sim.seed=$(SEED) -sim.seeds=$(SEEDS) -sim.steps=$(STEPS)
+
+mutants: ## check that the tests notice each safety rule that is turned off (ARGS)
+	$(SHIP_GO) run -pgo=off ./cmd/internal/testonly/mutants -pgo=off -timeout 90m $(ARGS)
 
 model: ## the models of the ordering protocol, explored by Spin; needs spin and gcc (ARGS)
 	cd cmd/tests && $(GO) run ./suites/model $(ARGS)
@@ -82,8 +82,8 @@ model: ## the models of the ordering protocol, explored by Spin; needs spin and 
 fuzz: ## every fuzz target for FUZZTIME, 2m by default (FUZZ selects targets)
 	GO='$(GO)' .ci/fuzz $(ARGS)
 
-bench: ## micro-benchmarks of the cores (BENCHTIME, BENCH_PKGS)
-	$(SHIP_GO) test -vet=off -run '^$$' -bench . -benchmem -benchtime $(BENCHTIME) $(BENCH_PKGS)
+bench: ## micro-benchmarks of the cores (BENCHTIME, BENCH_PKGS, ARGS)
+	$(SHIP_GO) test -vet=off -run '^$$' -bench . -benchmem -benchtime $(BENCHTIME) $(ARGS) $(BENCH_PKGS)
 
 # The programs below compare with a real etcd; they have a module of their own.
 etcd-diff: ## the same random requests at braid and at a real etcd (ARGS)
@@ -169,10 +169,10 @@ fmt: ## format the sources
 
 lint: staticcheck ## gofmt, vet, staticcheck
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not formatted:"; echo "$$out"; exit 1; fi
-	$(SHIP_GO) vet ./...
+	$(SHIP_GO) vet -pgo=off ./...
 
 staticcheck:
-	$(SHIP_GO) run -pgo=off $(STATICCHECK) ./...
+	GOFLAGS="$$($(SHIP_GO) env GOFLAGS) -pgo=off" $(GO) run $(STATICCHECK) ./...
 	cd cmd/tests && $(GO) run $(STATICCHECK) ./...
 	cd cmd/dist/image && $(GO) run $(STATICCHECK) .
 
@@ -182,7 +182,7 @@ apidiff: ## check that cmd/embed keeps the names and signatures of the newest re
 ci: ## what continuous integration runs (ARGS selects steps)
 	.ci/run $(ARGS)
 
-release-check: ## what decides whether a release is correct; resumes; needs root (ARGS selects steps, or -status, -list, -fresh)
+release-check: ## what decides whether a release is correct; resumes; needs root (ARGS selects steps, or -status, -list, -fresh, -from FILE)
 	$(GO) -C cmd/tests build -o $(CURDIR)/bin/tiers ./tiers
 	bin/tiers release $(ARGS)
 

@@ -1,6 +1,6 @@
 # The tiers of all tests. .ci/run runs the steps under "ci", make release-check those under "release", and
 # make long-check those under "long", in order.
-# A rule in cmd/internal/testonly/rules fails for a suite or a test package of this module that no step runs.
+# A rule in cmd/internal/testonly/rules fails for a program or a test of this module that no step runs.
 #
 #   name        selects the step on the command line, and names its log
 #   run         commands for bash, in the repository's root. Suites need -v, which shows what they skip, and -count=1,
@@ -27,39 +27,77 @@ ci:
   - name: dilate
     run: test "$(go env GOOS)/$(go env GOARCH)" != linux/amd64 || cmd/dist/dilate 8 bin/braid-x8 -pgo=off -n 2>&1 | tail -n 3
     limit: 5m
-  # Cluster tests mostly wait, so the work that only needs CPU runs beside them at the lowest priority.
+  # Tests mostly wait, so the work that only needs CPU runs beside them at the lowest priority.
   - name: static
     run: nice -n 19 .ci/static
     limit: 80m
     lane: static
+  # The models run only if they have changed.
   - name: model
     needs: [program spin, program gcc gcc libc6-dev]
     run: nice -n 19 .ci/model
     limit: 80m
-    lane: model
+    lane: static
   - name: test
     run: make test
     limit: 45m
-  - name: test-long
-    run: make test-long
-    limit: 45m
-  # One short run of each kind of process test. The release check runs these suites whole.
+
+  # One short run of each kind of process test, in three sequences. The release check runs these suites whole.
+  - name: membership
+    run: go -C cmd/tests test -v -count=1 -short -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeers$|TestTrustFilesThatRefuseNobody$|TestRevokedMemberGetsNoMoreData$|TestJoinMistakes$|TestRemovalComparesFirst$' ./suites/membership
+    limit: 25m
+    lane: members
+  - name: recovery
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestCommand$' ./suites/recovery
+    limit: 15m
+    lane: members
+  - name: generations
+    needs: [root, program setpriv util-linux]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./suites/generations
+    limit: 15m
+    lane: members
+  - name: chart
+    needs: [helm, namespaces]
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m ./suites/helm ./suites/chart -enable
+    limit: 15m
+    lane: members
+  - name: zones
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestDoctorZones$' ./suites/doctor -enable
+    limit: 15m
+    lane: members
+  - name: comparisons
+    needs: [program fuse-overlayfs]
+    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./suites/differential ./suites/process ./history ./suites/soak
+    skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback|needs -power-cuts
+    limit: 20m
+    lane: data
+  - name: pitr
+    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -run 'TestToTime$|TestCopiesKeepALeaseRetired$|TestNumberOfReplicasReturns$|TestReleasedBackups$|TestRestart(After|Keeps|OfAn)' ./suites/pitr
+    skips: slow or timing-dependent
+    limit: 15m
+    lane: data
+  - name: s3
+    needs: [seaweedfs]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPlain$|TestEncrypted$' ./suites/s3
+    limit: 15m
+    lane: data
+  - name: standby
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 -run 'TestClients$|TestResume$|TestDeletedUserReadsNoLaterRevision$|TestUnconfirmedRevisions$' ./suites/standby
+    skips: needs -long
+    limit: 15m
+    lane: data
+  - name: harness
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./etcdbin ./fault ./netns ./proc ./scrape ./target ./testcluster ./tiers ./suites/large
+    skips: needs -(scale|copysets)|needs namespaces
+    limit: 10m
+    lane: data
   - name: cases
     run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPartition$|TestRestartKeepsClients$|TestTxnAllOrNothing$|TestRevokedWatchEnds$|TestKeysOnlyNamesTheLease$|TestNewestRevision$' ./suites/cases
     skips: network namespaces cannot be made
     limit: 15m
   - name: clients
     run: go -C cmd/tests test -v -count=1 -short -timeout 10m -parallel 7 ./suites/clients
-    limit: 15m
-  # With empty caches, building the releases would use up the time of the tests that need them.
-  - name: releases
-    run: go -C cmd/tests run ./etcdbin/build -released
-    limit: 45m
-  - name: membership
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeers$|TestTrustFilesThatRefuseNobody$|TestRevokedMemberGetsNoMoreData$|TestJoinMistakes$|TestRemovalComparesFirst$' ./suites/membership
-    limit: 25m
-  - name: recovery
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestCommand$' ./suites/recovery
     limit: 15m
   - name: failover
     run: go -C cmd/tests test -v -count=1 -short -timeout 10m -parallel 8 ./suites/failover
@@ -68,38 +106,9 @@ ci:
   - name: locks
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./suites/locks
     limit: 15m
-  - name: standby
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 -run 'TestClients$|TestResume$|TestDeletedUserReadsNoLaterRevision$|TestUnconfirmedRevisions$' ./suites/standby
-    skips: needs -long
-    limit: 15m
-  # The following suites need little CPU, so they overlap.
-  - name: pitr
-    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -run 'TestToTime$|TestCopiesKeepALeaseRetired$|TestNumberOfReplicasReturns$|TestReleasedBackups$|TestRestart(After|Keeps|OfAn)' ./suites/pitr
-    skips: slow or timing-dependent
-    limit: 15m
-    lane: pitr
-  - name: generations
-    needs: [root, program setpriv util-linux]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./suites/generations
-    limit: 15m
-    lane: generations
   - name: tenants
     run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./suites/quotas ./suites/usage
     skips: slow or timing-dependent|needs -(cost|keys)
-    limit: 15m
-  - name: comparisons
-    needs: [program fuse-overlayfs]
-    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./suites/differential ./suites/process ./history ./suites/soak
-    skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback|needs -power-cuts
-    limit: 20m
-    lane: comparisons
-  - name: s3
-    needs: [seaweedfs]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPlain$|TestEncrypted$' ./suites/s3
-    limit: 15m
-  - name: chart
-    needs: [helm, namespaces]
-    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m ./suites/helm ./suites/chart -enable
     limit: 15m
   - name: applications
     needs: [program npm]
@@ -114,31 +123,16 @@ ci:
     needs: [root]
     run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestMemory$|TestFlippedByteHeals$|TestDiskFull$' ./suites/limits
     limit: 15m
-  - name: zones
-    needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestDoctorZones$' ./suites/doctor -enable
-    limit: 15m
-  # The tests of the harnesses themselves
-  - name: harness
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./etcdbin ./fault ./netns ./proc ./scrape ./target ./testcluster ./tiers ./suites/large
-    skips: needs -(scale|copysets)|needs namespaces
-    limit: 10m
-  # The detector slows the engine's tests most, so only the release check has them.
-  - name: race
-    run: make race RACE_SKIP=%/mvcc/engine
-    limit: 45m
-  # It saturates the machine.
-  - name: overload
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./suites/overload
-    skips: nodes that lack CPU
-    limit: 15m
-    alone: true
 
 # Few rounds and small sizes. The full ones, and the comparisons with etcd under bad conditions, are under "long".
 release:
   - name: build
     run: make build
     limit: 15m
+  # With empty caches, building the releases would use up the time of the tests that need them.
+  - name: releases
+    run: go -C cmd/tests run ./etcdbin/build -released
+    limit: 45m
 
   # Suites that mostly wait
   # One test at a time, since some have time limits of their own that a second one can make them exceed.
@@ -147,48 +141,73 @@ release:
     run: JOBS=1 make etcd-e2e
     remarks: '^FAIL: \S+|^\d+ passed, .* unexpected failures'
     limit: 3h
-    lane: waiting
+    lane: etcd
   - name: etcd-common
     needs: [namespaces, program curl]
     run: make etcd-common
     remarks: '^common: \d+ passed, \d+ failed, [1-9]\d* skipped'
     limit: 2h
-    lane: waiting
+    lane: etcd
   - name: etcd-clients
     needs: [namespaces]
     run: make etcd-clients
     limit: 1h
-    lane: waiting
+    lane: etcd
   - name: doctor
     needs: [root, program strace]
     run: make doctor
     limit: 40m
-    lane: waiting
+    lane: etcd
   - name: monitoring
     needs: [root, program strace, program prometheus, program promtool]
     run: make monitoring
     limit: 40m
-    lane: waiting
+    lane: etcd
   - name: status-page
     needs: [root, program chromium, program chromedriver chromium-driver, program certutil libnss3-tools, program openssl]
     run: make status-page
     limit: 40m
-    lane: waiting
+    lane: etcd
 
-  # Suites with programs of other projects. Kubernetes' loads have fixed ports, and the last three share bin/dist.
-  # These two build Kubernetes from source once, unless KUBERNETES_PROGRAMS is set.
+  # Kubernetes' loads have fixed ports, and the installations share bin/dist. The long check has their other tests.
+  # The first step builds Kubernetes from source once, unless KUBERNETES_PROGRAMS is set.
   - name: kubernetes
     needs: [program curl, program openssl]
     run: |
       go -C cmd/tests test -v -count=1 ./suites/kubernetes
       make kubernetes ARGS='-n 2000 -pods 30 -duration 8m load load2 controllers consistency'
+      make kubernetes ARGS='-kill -n 2000 -pods 30 load controllers'
     limit: 3h
-    lane: programs
-  - name: kubernetes-kill
-    needs: [program curl, program openssl]
-    run: make kubernetes ARGS='-kill -n 2000 -pods 30 load controllers'
-    limit: 2h
-    lane: programs
+    lane: kubernetes
+  - name: kubernetes-storage
+    run: make kubernetes ARGS='-skip ^TestCompact$$ storage'
+    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
+    limit: 90m
+    lane: kubernetes
+  - name: systemd
+    needs: [debootstrap]
+    run: make systemd ARGS='-run TestUpgradeAndRollBack$$'
+    limit: 90m
+    lane: kubernetes
+  - name: helm
+    needs: [debootstrap, micromamba Kubernetes, program openssl]
+    run: go -C cmd/tests test -v -count=1 -timeout 90m -run 'TestLifecycle$' ./suites/helm/cluster -enable
+    limit: 3h
+    lane: kubernetes
+  - name: rollout
+    needs: [helm, kubernetes]
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./suites/helm/rollout -enable
+    limit: 70m
+    lane: kubernetes
+  - name: kubeadm
+    needs: [debootstrap, micromamba Kubernetes]
+    run: |
+      make dist PLATFORMS="linux/$(go env GOARCH)"
+      go -C cmd/tests test -v -count=1 -timeout 90m -run 'TestImage$' ./suites/kubeadm -enable
+    limit: 3h
+    lane: kubernetes
+
+  # Backups, standbys and programs of other projects
   - name: migration
     needs: [kubernetes, patroni, program haproxy, program socat]
     run: make migration ARGS='-run . -mib 50 -settle 5s'
@@ -208,52 +227,31 @@ release:
     skips: needs -pitr.measure
     limit: 70m
     lane: programs
-  - name: systemd
-    needs: [debootstrap, seaweedfs]
-    run: make systemd
-    limit: 90m
-    lane: programs
-  - name: helm
-    needs: [debootstrap, micromamba Kubernetes, program openssl]
-    run: make helm
-    limit: 3h
-    lane: programs
-  - name: rollout
-    needs: [helm, kubernetes]
-    run: go -C cmd/tests test -v -count=1 -timeout 60m ./suites/helm/rollout -enable
-    limit: 70m
-    lane: programs
-  - name: kubeadm
-    needs: [debootstrap, micromamba Kubernetes]
-    run: make kubeadm
-    limit: 3h
-    lane: programs
-
-  # The simulation and the models only need CPU, so they have the lowest priority.
-  # The seeds are new each time, and half of them have harsh faults.
-  - name: sim
-    run: nice -n 19 cmd/dist/go test ./cmd/internal/testonly/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 10 -sim.fresh
-    remarks: '\d+ seeds from \d+'
-    limit: 2h
-    lane: compute
-  - name: model
-    needs: [program spin, program gcc gcc libc6-dev]
-    run: |
-      go -C cmd/tests test -v -count=1 ./suites/model
-      nice -n 19 make model
-    limit: 2h
-    lane: compute
-
-  # The main module, except for the packages of race-clusters
-  - name: race-full
-    run: make race-full RACE_SKIP='%/cmd/braid %/server/node'
-    limit: 2h
-
-  # These are not in a lane, so that the steps with short time limits below start when the lanes have nearly ended.
   - name: applications
     needs: [program npm, micromamba the applications]
     run: make applications
     limit: 70m
+    lane: programs
+  - name: operator-day
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/operatorday
+    limit: 40m
+    lane: programs
+
+  # The simulation only needs CPU, so it has the lowest priority. The seeds are new each time, and half of them have
+  # harsh faults.
+  - name: sim
+    run: nice -n 19 cmd/dist/go test -pgo=off ./cmd/internal/testonly/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 4 -sim.fresh
+    remarks: '\d+ seeds from \d+'
+    limit: 2h
+    lane: compute
+  - name: mutants
+    run: nice -n 19 make mutants
+    limit: 2h
+    lane: compute
+
+  - name: test-long
+    run: make test-long
+    limit: 45m
   - name: tenants
     needs: [root]
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/quotas ./suites/usage
@@ -272,9 +270,6 @@ release:
     needs: [root, program setpriv util-linux]
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/generations -all
     limit: 30m
-  - name: operator-day
-    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/operatorday
-    limit: 40m
   - name: process
     needs: [root, program fuse-overlayfs]
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/process ./history ./suites/soak ./suites/differential ./suites/secrets
@@ -285,7 +280,6 @@ release:
     run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/leases -long
     limit: 30m
   # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
-  # With empty caches, most of this step's time goes into building every release.
   - name: membership
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/membership
     limit: 25m
@@ -320,56 +314,44 @@ release:
     needs: [namespaces, program strace]
     run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/availability
     limit: 30m
-  - name: robustness
-    run: make robustness ARGS='-rounds 8'
-    limit: 30m
   - name: second-failures
     needs: [namespaces]
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 8 ./suites/failover
     limit: 30m
 
   # Steps that need the machine to themselves
-  # With the race detector, these clusters need both cores to keep their leaders, and 15 GiB of memory.
-  - name: race-clusters
-    run: make race-full RACE_PKGS='./cmd/braid ./cmd/internal/server/node'
-    limit: 90m
+  # With the race detector, clusters need both cores to keep their leaders.
+  - name: race
+    run: make race
+    limit: 45m
     alone: true
-  # A mount namespace that another step creates would keep a copy of this one's mounts, and so its devices busy.
-  - name: power-cuts
+  # A mount namespace that another step creates would keep a copy of the power cuts' mounts, and so their devices busy.
+  - name: robustness
     needs: [root, program strace, program mkfs.ext4 e2fsprogs]
     run: |
       go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./suites/soak -power-cuts
+      make robustness ARGS='-rounds 8'
       make robustness ARGS='-power-cuts -rounds 3'
-    limit: 30m
+    limit: 1h
     alone: true
-  # A round of these two counts only with 100 writes a second, which their clusters do not reach beside other steps.
+  # A round counts only with 100 writes a second, which these clusters do not reach beside other steps.
   - name: etcd-robustness
     needs: [namespaces, program strace]
     run: |
       go -C cmd/tests test -v -count=1 -timeout 20m ./suites/etcdrobustness
       make etcd-robustness ARGS='-rounds 4'
+      make etcd-robustness ARGS='-nodes 5 -rounds 1 -churn'
     limit: 1h
     alone: true
-  - name: etcd-churn
-    needs: [namespaces, program strace]
-    run: make etcd-robustness ARGS='-nodes 5 -rounds 1 -churn'
-    limit: 30m
-    alone: true
-  # It saturates the machine.
+  # It saturates the machine, and its small nodes are slower on a slower one.
   - name: overload
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./suites/overload
     skips: nodes that lack CPU
     limit: 15m
     alone: true
-  # An API server that lacks CPU fails its own /livez and leader election.
-  - name: sharing
-    needs: [kubernetes]
-    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/sharing -enable -flood 1m
-    limit: 45m
-    alone: true
-  # Kubernetes' TestCompact allows a compaction only 100 ms.
-  - name: kubernetes-storage
-    run: make kubernetes ARGS=storage
+  # This storage test allows a compaction only 100 ms.
+  - name: kubernetes-compact
+    run: make kubernetes ARGS='-run ^TestCompact$$ storage'
     remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
     limit: 90m
     alone: true
@@ -378,11 +360,6 @@ release:
     run: make kubernetes ARGS=linearizability
     remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
     limit: 90m
-    alone: true
-  # A failure leaves its input in the checkout, and no later pass would count.
-  - name: fuzz
-    run: make fuzz FUZZTIME=5s
-    limit: 1h
     alone: true
 
 # Run a step when its subject has changed. The comments name the subjects.
@@ -513,6 +490,33 @@ long:
     needs: [disk 30, kubernetes, patroni, program haproxy, program socat]
     run: make migration
     limit: 2h
+
+  # The Debian package, the chart or the image, and their runbooks
+  - name: systemd
+    needs: [debootstrap, seaweedfs]
+    run: make systemd
+    limit: 90m
+  - name: helm
+    needs: [debootstrap, micromamba Kubernetes, program openssl]
+    run: make helm
+    limit: 3h
+  - name: kubeadm
+    needs: [debootstrap, micromamba Kubernetes]
+    run: make kubeadm
+    limit: 3h
+
+  # A new release of Spin
+  - name: model
+    needs: [program spin, program gcc gcc libc6-dev]
+    run: |
+      go -C cmd/tests test -v -count=1 ./suites/model
+      make model
+    limit: 2h
+
+  # Goroutines and locks. The clusters need 15 GiB of memory.
+  - name: race
+    run: make race-full
+    limit: 3h
 
   # Any hot path. The first step only shows that the comparison still runs, and is too short to rank the systems.
   - name: bench

@@ -48,7 +48,14 @@ func suites(ctx context.Context, o options, out string, env []string, args ...st
 
 // ownTests runs tests of Kubernetes that start their stores themselves.
 func ownTests(ctx context.Context, o options) error {
-	return suites(ctx, o, o.dir, nil, o.check, o.braid)
+	args := []string{o.check, o.braid}
+	if o.only != "" {
+		args = append(args, "-test.run="+o.only)
+	}
+	if o.skip != "" {
+		args = append(args, "-test.skip="+o.skip)
+	}
+	return suites(ctx, o, o.dir, nil, args...)
 }
 
 // load runs one load through one kube-apiserver, or two.

@@ -47,6 +47,8 @@ type options struct {
 	kill     bool
 	duration time.Duration
 	pods     int
+	// only and skip select among Kubernetes' storage tests.
+	only, skip string
 }
 
 // check is one of the things that can be asked for.
@@ -75,6 +77,8 @@ func main() {
 	flag.BoolVar(&o.kill, "kill", false, "kill the nodes in turn meanwhile")
 	flag.DurationVar(&o.duration, "duration", 10*time.Minute, "how long to load (consistency); at least "+durationMin.String())
 	flag.IntVar(&o.pods, "pods", 100, "pods of each of three deployments (controllers)")
+	flag.StringVar(&o.only, "run", "", "run only the tests that match this regular expression (storage)")
+	flag.StringVar(&o.skip, "skip", "", "skip the tests that match this regular expression (storage)")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
