@@ -44,7 +44,7 @@ ci:
 
   # One short run of each kind of process test, in three sequences. The release check runs these suites whole.
   - name: membership
-    run: go -C cmd/tests test -v -count=1 -short -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeers$|TestTrustFilesThatRefuseNobody$|TestRevokedMemberGetsNoMoreData$|TestJoinMistakes$|TestRemovalComparesFirst$' ./suites/membership
+    run: go -C cmd/tests test -v -count=1 -short -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeer|TestTrustFilesThatRefuseNobody$|TestRevokedMemberGetsNoMoreData$|TestJoinMistakes$|TestRemovalComparesFirst$' ./suites/membership
     limit: 25m
     lane: members
   - name: recovery

@@ -16,6 +16,8 @@ const (
 	thenCommit = ", then "
 )
 
+var binaryVariables = []string{"BRAID_BIN", "BRAID_RECORDING_BIN", "BRAID_RELEASED_BIN"}
+
 func (r *runner) head() (string, error) {
 	head, err := r.git("rev-parse", "--short=8", "HEAD")
 	return strings.TrimSpace(head), err
@@ -31,10 +33,17 @@ func (r *runner) commitOf(s step) (string, error) {
 	if changed {
 		commit += replaced + "changes"
 	}
-	if os.Getenv("BRAID_BIN") != "" {
-		commit += replaced + "BRAID_BIN"
+	return commit + replacedBinaries(), err
+}
+
+// replacedBinaries returns the part of a commit's name that lists the variables by which suites run other binaries.
+func replacedBinaries() (suffix string) {
+	for _, variable := range binaryVariables {
+		if os.Getenv(variable) != "" {
+			suffix += replaced + variable
+		}
 	}
-	return commit, err
+	return suffix
 }
 
 // changedSince reports whether the checkout differs from a commit in anything that can affect a step.
@@ -69,7 +78,7 @@ func (r *runner) changedSince(commit string, s step) (bool, error) {
 // stillHolds reports whether a pass on the named commits counts for the checkout. Nothing is known of a commit with
 // replaced parts.
 func (r *runner) stillHolds(s step, commits string) (bool, error) {
-	if strings.Contains(commits, replaced) || os.Getenv("BRAID_BIN") != "" {
+	if strings.Contains(commits, replaced) || replacedBinaries() != "" {
 		return false, nil
 	}
 	for commit := range strings.SplitSeq(commits, thenCommit) {
@@ -99,6 +108,21 @@ func (r *runner) countedResults(steps []step) (results, error) {
 		}
 	}
 	return counted, nil
+}
+
+// takeOver adds the passes of another run. A failure on this machine stands, and so does a pass that still counts.
+func (r *runner) takeOver(steps []step, passes results) error {
+	counted, err := r.countedResults(steps)
+	if err != nil {
+		return err
+	}
+	for _, s := range steps {
+		pass, ok := passes[s.Name]
+		if ok && !slices.Contains([]outcome{passed, failed, timedOut, incomplete}, counted.of(s).Outcome) {
+			r.results[s.Name] = pass
+		}
+	}
+	return nil
 }
 
 // gitPaths runs a git command that lists files.

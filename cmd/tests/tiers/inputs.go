@@ -21,6 +21,8 @@ var unitTestDirs = []string{"cmd/internal/testonly/sim", "cmd/internal/testonly/
 var (
 	makeRule = regexp.MustCompile(`(?m)^([a-z0-9-]+):.*\n((?:\t.*\n)+)`)
 	makeCall = regexp.MustCompile(`\bmake ([a-z0-9-]+)`)
+	// unitTestCall matches how the table and the Makefile test the main module.
+	unitTestCall = regexp.MustCompile(`cmd/dist/go test|\$\(SHIP_GO\)|_TEST\)`)
 	// folderMention matches an import or a path that may lead into a folder of cmd/tests.
 	folderMention = regexp.MustCompile(`(?:cmd/tests/|\./|"suites/)(?:suites/)?(\w+)`)
 	// pageMention matches the end of a string that names a Markdown file.
@@ -29,11 +31,11 @@ var (
 
 // inputs says which files can affect a step. A file counts unless it is known not to.
 //
-// A step tests either the main module, or folders of cmd/tests against the product. Of cmd/tests it depends on the
-// folders that its commands name, and on those that their files mention in turn.
+// Of cmd/tests, a step depends on the folders that its commands name, and on those that their files mention in turn.
 type inputs struct {
 	step     step
 	usesMake bool
+	unit     bool            // whether it runs tests of the main module
 	tested   map[string]bool // the folders that the commands name
 	folders  map[string]bool // those, and all that they use
 	pages    map[string]bool // names of the Markdown files that they read
@@ -46,7 +48,9 @@ func (r *runner) inputsOf(s step) (*inputs, error) {
 		return nil, err
 	}
 	in := &inputs{step: s, usesMake: makeCall.MatchString(s.Run), tested: map[string]bool{}, folders: map[string]bool{}, pages: map[string]bool{}}
-	if !strings.Contains(commands, testsDir) {
+	suites := strings.Contains(commands, testsDir)
+	in.unit = !suites || unitTestCall.MatchString(commands)
+	if !suites {
 		return in, nil
 	}
 	queue := mentionedFolders(repo, commands)
@@ -145,7 +149,7 @@ func (in *inputs) affectedBy(file string) bool {
 	case within(file, testsDir):
 		return len(in.folders) > 0
 	case isTest(file) || within(file, unitTestDirs...):
-		return len(in.folders) == 0
+		return in.unit
 	}
 	return true
 }

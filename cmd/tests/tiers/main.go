@@ -8,7 +8,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -97,9 +96,9 @@ func (r *runner) command(ctx context.Context, args []string) error {
 		if err != nil {
 			return err
 		}
-		// A result of this machine stands, above all a failure.
-		maps.Copy(passes, r.results)
-		r.results = passes
+		if err := r.takeOver(all, passes); err != nil {
+			return err
+		}
 	}
 	if tier == ci && !*status {
 		runErr := r.runAll(ctx, chosen)
@@ -142,7 +141,7 @@ func (r *runner) resume(ctx context.Context, steps []step, named bool) error {
 			return err
 		}
 		if strings.Contains(commit, replaced) {
-			return fmt.Errorf("no pass of %s would count for %s: commit the changes and unset BRAID_BIN, or name the steps to run", s.Name, commit)
+			return fmt.Errorf("no pass of %s would count for %s: commit the changes and unset the variables, or name the steps to run", s.Name, commit)
 		}
 	}
 	return r.runAll(ctx, left)

@@ -44,7 +44,9 @@ type repo struct {
 }
 
 func newRepo(t *testing.T, table string) repo {
-	t.Setenv("BRAID_BIN", "")
+	for _, variable := range binaryVariables {
+		t.Setenv(variable, "")
+	}
 	t.Setenv(target.TolerateVariable, "")
 	r := repo{t, t.TempDir()}
 	r.write(tableFile, table)
@@ -219,6 +221,16 @@ func TestGoesOnFromAPrintedTable(t *testing.T) {
 	r.run("release -fresh "+from, false, "fetch the commit on which a passed")
 	r.run("release -from "+filepath.Join(r.dir, "order.out"), false, "has no table")
 	r.expect("order.out", "a b b")
+}
+
+func TestPassElsewhereDoesNotHideAFailure(t *testing.T) {
+	r := newRepo(t, `release:
+- {name: unmet, limit: 5m, needs: [disk 999999999], run: exit}
+- {name: bad, limit: 5m, run: exit 1}
+`)
+	r.run("release", false)
+	r.write("table.out", fmt.Sprintf("| unmet | passed | %s | 1s | 1s | |\n| bad | passed | %[1]s | 1s | 1s | |\n", r.commit()))
+	r.run("release -status -from "+filepath.Join(r.dir, "table.out"), false, `\| unmet \| passed `, `\| bad \| FAILED `)
 }
 
 func TestCommitDuringAStepOutdatesIt(t *testing.T) {
