@@ -31,6 +31,7 @@ import (
 
 	"braid/gateway/auth"
 	"braid/gateway/internal/denied"
+	"braid/internal/export"
 	"braid/pd/pdpb"
 	"braid/router"
 	"braid/watchsvc"
@@ -46,7 +47,7 @@ type KV interface {
 	Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error)
 	Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error)
 	HashKV(ctx context.Context, rev int64) (router.KVHash, error)
-	Export(ctx context.Context, to router.Export) error
+	Export(ctx context.Context, to export.Receiver, o router.ExportOptions) error
 	// RegionOf names the region of a key.
 	RegionOf(key []byte) pdpb.RegionID
 	// SearchLeaseKeys finds some of the keys of leases without reading all of them.
@@ -108,7 +109,7 @@ type Services struct {
 	AwaitCollected func(context.Context) error
 	// ExportLocal exports the newest state that this member holds completely and returns its revision.
 	// Snapshots use it when there is no quorum.
-	ExportLocal func(context.Context, router.Receiver) (int64, error)
+	ExportLocal func(context.Context, export.Begin, export.Receiver) (int64, error)
 	// DiskHealth returns an error while the disk is stalled, which fails /health and /readyz.
 	DiskHealth func() error
 }

@@ -11,6 +11,7 @@ import (
 
 	"braid/gateway"
 	"braid/gateway/admission"
+	"braid/internal/export"
 	"braid/leasesvc"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -29,7 +30,9 @@ func plainServices(t *testing.T, c *cluster) gateway.Services {
 		Guard: openGuard{}, Limiter: noLimits{},
 		AwaitCollected: func(context.Context) error { return nil },
 		DiskHealth:     func() error { return nil },
-		ExportLocal:    func(context.Context, router.Receiver) (int64, error) { return 0, errors.New("no complete state") },
+		ExportLocal: func(context.Context, export.Begin, export.Receiver) (int64, error) {
+			return 0, errors.New("no complete state")
+		},
 	}
 }
 

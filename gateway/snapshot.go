@@ -20,6 +20,7 @@ import (
 	"braid/gateway/auth"
 	"braid/gateway/dbfile"
 	"braid/mvcc"
+	"braid/router"
 	"braid/watchsvc"
 )
 
@@ -89,7 +90,7 @@ func snapshotError(err error) error {
 
 func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_SnapshotServer, local bool, made func(), log *zap.Logger) error {
 	cfg, began := &m.s.cfg, time.Now()
-	file, err := dbfile.New(cfg.SnapshotDir(), cfg.SnapshotSpace)
+	file, err := dbfile.New(ctx, cfg.SnapshotDir(), cfg.SnapshotSpace)
 	if err != nil {
 		return err
 	}
@@ -121,7 +122,7 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	if cfg.RegionReplicas != nil {
 		meta.RegionReplicas = cfg.RegionReplicas()
 	}
-	if err := file.Finish(ctx, meta); err != nil {
+	if err := file.Finish(meta); err != nil {
 		return err
 	}
 	m.s.snapshots.bytes.Store(file.Size())
@@ -183,28 +184,20 @@ func (m *maintenanceServer) orLocal(ctx context.Context, step func(context.Conte
 	return true, nil
 }
 
-// exportedFile implements router.Export.
-type exportedFile struct {
-	*dbfile.Writer
-	ctx context.Context
-	cfg *Config
-}
-
-func (exportedFile) PageTimeout() time.Duration { return snapshotStepTimeout }
-
-// EndedLease records a TTL of 0, which etcd raises to its minimum.
-func (f exportedFile) EndedLease(id, remaining int64) error { return f.Lease(id, 0, remaining) }
-
-func (f exportedFile) Begin(rev mvcc.Revision) error {
-	if err := f.Writer.Begin(rev); err != nil {
-		return err
-	}
-	keys, err := Deletions(f.cfg.Watches, f.cfg.Auth)(f.ctx, rev, snapshotDeletedBytesMax)
+// addDeletions adds the tombstones of the file's revision, and reports whether they are known.
+func (m *maintenanceServer) addDeletions(ctx context.Context, file *dbfile.Writer, rev mvcc.Revision) (whole bool, err error) {
+	cfg := &m.s.cfg
+	keys, err := Deletions(cfg.Watches, cfg.Auth)(ctx, rev, snapshotDeletedBytesMax)
 	if err != nil {
-		f.cfg.Logger.Info("the snapshot lacks the deletions of its revision; a watch from it will be canceled as compacted", zap.Error(err))
-		return nil
+		cfg.Logger.Info("the snapshot lacks the deletions of its revision; a watch from it will be canceled as compacted", zap.Error(err))
+		return false, nil
 	}
-	return f.Deletions(keys)
+	for _, key := range keys {
+		if err := file.Key(&mvcc.Version{Key: key, Mod: rev}); err != nil {
+			return false, err
+		}
+	}
+	return true, nil
 }
 
 // Deletions returns a function that reads the keys that an export's revision deleted (W6).
@@ -220,7 +213,14 @@ func Deletions(hub *watchsvc.Hub, users *auth.Store) func(ctx context.Context, r
 // exportCurrent fills the file with everything that was acknowledged before the call.
 func (m *maintenanceServer) exportCurrent(ctx context.Context, file *dbfile.Writer) (meta dbfile.Meta, err error) {
 	cfg := &m.s.cfg
-	if err := cfg.KV.Export(ctx, exportedFile{file, ctx, cfg}); err != nil {
+	begin := func(rev mvcc.Revision) error {
+		err := file.Begin(rev)
+		if err == nil {
+			meta.Whole, err = m.addDeletions(ctx, file, rev)
+		}
+		return err
+	}
+	if err := cfg.KV.Export(ctx, file, router.ExportOptions{PageTimeout: snapshotStepTimeout, Begin: begin}); err != nil {
 		return meta, err
 	}
 	mctx, cancel := context.WithTimeout(ctx, snapshotStepTimeout)
@@ -235,7 +235,7 @@ func (m *maintenanceServer) exportCurrent(ctx context.Context, file *dbfile.Writ
 // exportLocal fills the file without a quorum, as etcd always does.
 func (m *maintenanceServer) exportLocal(ctx context.Context, file *dbfile.Writer, log *zap.Logger) (meta dbfile.Meta, err error) {
 	cfg := &m.s.cfg
-	rev, err := cfg.ExportLocal(ctx, file)
+	rev, err := cfg.ExportLocal(ctx, file.Begin, file)
 	if err != nil {
 		return meta, fmt.Errorf("braid: no quorum, and the reachable members cannot make a snapshot: %w", err)
 	}

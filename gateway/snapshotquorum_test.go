@@ -8,16 +8,15 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.uber.org/zap"
 
 	"braid/gateway"
 	"braid/gateway/auth"
 	"braid/gateway/auth/authtest"
+	"braid/internal/export"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
-	"braid/router"
 )
 
 // stallingGroup is a placement group whose read points can be made to wait.
@@ -60,9 +59,9 @@ func TestSnapshotIsStaleOnlyWithoutQuorum(t *testing.T) {
 			var local, busy atomic.Bool
 			f := start(t, func(c *gateway.Config) {
 				c.Auth, c.SnapshotDir, c.RequestTimeout, c.ElectionTimeout = users, t.TempDir, timeout, timeout/10
-				c.ExportLocal = func(_ context.Context, to router.Receiver) (int64, error) {
+				c.ExportLocal = func(_ context.Context, begin export.Begin, to export.Receiver) (int64, error) {
 					local.Store(true)
-					return 2, errors.Join(to.Begin(2), to.Keys([]*mvccpb.KeyValue{{Key: []byte("old"), Value: []byte(value), CreateRevision: 2, ModRevision: 2, Version: 1}}))
+					return 2, errors.Join(begin(2), to.Key(&mvcc.Version{Key: []byte("old"), Value: []byte(value), Create: 2, Mod: 2, Version: 1}))
 				}
 			}, "m")
 			f.put(t, "acknowledged", value)

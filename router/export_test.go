@@ -7,7 +7,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/mvcc"
 	"braid/region/regionpb"
@@ -19,7 +18,7 @@ import (
 type received struct {
 	begun  int
 	rev    mvcc.Revision
-	kvs    []*mvccpb.KeyValue
+	kvs    []mvcc.Version
 	leases map[int64]int64 // to what is left
 	ended  []int64         // what is left of each lease that had no record
 }
@@ -29,25 +28,26 @@ func (r *received) Begin(rev mvcc.Revision) error {
 	return nil
 }
 
-func (r *received) Keys(page []*mvccpb.KeyValue) error {
-	r.kvs = append(r.kvs, page...)
+func (r *received) Key(v *mvcc.Version) error {
+	r.kvs = append(r.kvs, *v)
 	return nil
 }
 
-func (r *received) PageTimeout() time.Duration { return time.Minute }
-
-func (r *received) EndedLease(_, remaining int64) error {
-	r.ended = append(r.ended, remaining)
-	return nil
+func (r *received) exportFrom(t *testing.T, from *router.Router) error {
+	return from.Export(t.Context(), r, router.ExportOptions{PageTimeout: time.Minute, Begin: r.Begin})
 }
 
 var errTwice = errors.New("a lease came twice")
 
-func (r *received) Lease(id, ttl, remaining int64) error {
-	if _, ok := r.leases[id]; ok || ttl != 60 {
+func (r *received) Lease(id int64, rec regionpb.LeaseRecord) error {
+	if rec.TTL == 0 {
+		r.ended = append(r.ended, rec.Remaining)
+		return nil
+	}
+	if _, ok := r.leases[id]; ok || rec.TTL != 60 {
 		return errTwice
 	}
-	r.leases[id] = remaining
+	r.leases[id] = rec.Remaining
 	return nil
 }
 
@@ -83,7 +83,7 @@ func TestExportLeases(t *testing.T) {
 			}
 			s.Attach("z", 1)
 			got := &received{}
-			if err := r.Export(t.Context(), got); err != nil {
+			if err := got.exportFrom(t, r); err != nil {
 				t.Fatal(err)
 			}
 			if got.begun != 1 || len(got.ended) > 0 || got.rev != 3 || len(got.kvs) != 2 || len(got.leases) != len(tc.want) {
@@ -107,7 +107,7 @@ func TestExportThatIsAlwaysOvertaken(t *testing.T) {
 		}
 		return nil
 	}
-	if err := router.New(s, s, router.Options{}).Export(t.Context(), &received{}); !errors.Is(err, router.ErrOvertaken) {
+	if err := new(received).exportFrom(t, router.New(s, s, router.Options{})); !errors.Is(err, router.ErrOvertaken) {
 		t.Error(err)
 	}
 }
@@ -119,7 +119,7 @@ func TestExportEndsWithItsReceiver(t *testing.T) {
 		return []regionpb.Lease{{ID: 1, Record: &regionpb.LeaseRecord{TTL: 1}}}
 	}
 	r := router.New(s, s, router.Options{})
-	if err := r.Export(t.Context(), &received{}); !errors.Is(err, errTwice) {
+	if err := new(received).exportFrom(t, r); !errors.Is(err, errTwice) {
 		t.Error(err)
 	}
 }
@@ -135,7 +135,7 @@ func TestExportOfEndedLease(t *testing.T) {
 		s.Attach(key, 1)
 	}
 	got := &received{}
-	if err := r.Export(t.Context(), got); err != nil || got.begun != 1 || len(got.kvs) != 2 || len(got.leases) > 0 || !slices.Equal(got.ended, []int64{2}) {
+	if err := got.exportFrom(t, r); err != nil || got.begun != 1 || len(got.kvs) != 2 || len(got.leases) > 0 || !slices.Equal(got.ended, []int64{2}) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }

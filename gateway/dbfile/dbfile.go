@@ -4,14 +4,12 @@
 // It does not copy an etcd and does not read one: it knows the buckets, and what etcd 3.7 writes into
 // them. bbolt makes the file.
 //
-// The life of a Writer: New; Begin with the revision, again for a new beginning; Keys and Lease as often
-// as there is something; Finish; Size and WriteTo; Close in every case, which removes all files. It
-// belongs to one goroutine. Keys come in the order of their keys and etcd's file is in the order of
-// revisions, so they are sorted on disk: memory is bounded by a run of them, and bbolt is filled from
-// left to right, which is quickest and leaves the file dense.
+// Keys arrive in key order and etcd's file is in revision order, so they are sorted on disk. bbolt is then filled from
+// left to right, which is fastest and leaves the file dense.
 package dbfile
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -30,8 +28,10 @@ import (
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/extsort"
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/region/regionpb"
 )
 
 // ErrNoSpace says that going on would have left the disk without the room that its other user needs.
@@ -44,6 +44,8 @@ const (
 	batchBytesMax = 8 << 20
 	// fillPercent is etcd's for buckets that grow at their end.
 	fillPercent = 0.9
+	// sortFanIn lets 16 GiB of keys be sorted without rewriting them on a disk that serves clients.
+	sortFanIn = 1024
 )
 
 // NameBytesMax bounds the name of a user or role, which is a key in the file.
@@ -63,34 +65,41 @@ type Meta struct {
 	Auth        []pdpb.Setting // users and roles, as BUCKET/KEY
 	// RegionReplicas is 0 if it is unknown.
 	RegionReplicas int
+	// Whole says that all keys that the revision deleted were added as tombstones.
+	Whole bool
 }
 
-// Writer makes one file.
+// Writer is an export.Receiver that makes one file. Call Begin, then Key and Lease, then Finish, then Size and WriteTo.
+// It must be closed, and is not safe for concurrent use.
 type Writer struct {
 	// Progress, if set, is told how many of the keys Finish has written.
 	Progress func(done, total int64)
 
+	ctx  context.Context
 	dir  string
 	free func() (uint64, error)
 
-	rev    mvcc.Revision
-	runs   *runs
-	leases []lease
-	// whole says that the first deletions changes of the revision are all of its deletions.
-	whole     bool
-	deletions int64
-	// runBytes is runBytesMax, or less in tests.
-	runBytes int
+	rev     mvcc.Revision
+	changes extsort.Sorter // by revision and kind, and then as they were added
+	added   int64
+	buf     []byte
+	leases  []lease
 
 	db *bbolt.DB
 	tx *bbolt.Tx // for reading what is finished
 }
 
+// The kinds of changes, which follow the revision in a sort key. Deletions come first within their revision.
+const (
+	kindDeletion byte = iota
+	kindPut
+)
+
 type lease struct{ id, ttl, remaining int64 }
 
 // New returns a writer with a folder of its own below dir, which is made as well. free says how many
-// bytes of the disk it may still take; nil means enough.
-func New(dir string, free func() (uint64, error)) (*Writer, error) {
+// bytes of the disk it may still take; nil means enough. ctx governs the writer.
+func New(ctx context.Context, dir string, free func() (uint64, error)) (*Writer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -101,7 +110,9 @@ func New(dir string, free func() (uint64, error)) (*Writer, error) {
 	if free == nil {
 		free = func() (uint64, error) { return 2 * reserveBytes, nil }
 	}
-	return &Writer{dir: own, free: free, runBytes: runBytesMax}, nil
+	w := &Writer{ctx: ctx, dir: own, free: free}
+	w.changes = extsort.Sorter{Dir: own, FanIn: sortFanIn, CheckRoom: w.room}
+	return w, nil
 }
 
 // room checks the disk before a batch or a run is written.
@@ -127,41 +138,31 @@ func (w *Writer) CheckSpace(logicalBytes int64) error {
 
 // Begin forgets what came before and starts a file at a revision.
 func (w *Writer) Begin(rev mvcc.Revision) error {
-	if w.runs != nil {
-		if err := w.runs.close(); err != nil {
-			return err
-		}
-	}
-	w.rev, w.leases, w.whole, w.deletions = rev, nil, false, 0
-	var err error
-	w.runs, err = newRuns(filepath.Join(w.dir, "runs"), w.runBytes, w.room)
-	return err
+	w.rev, w.leases, w.added = rev, nil, 0
+	return w.changes.Close()
 }
 
-// Keys adds keys.
-func (w *Writer) Keys(kvs []*mvccpb.KeyValue) error {
-	for _, kv := range kvs {
-		if err := w.runs.add(kv); err != nil {
-			return err
-		}
+// Key adds a live key, or the tombstone of a key that the file's revision deleted.
+func (w *Writer) Key(v *mvcc.Version) (err error) {
+	kind := kindPut
+	if v.Tombstone() {
+		kind = kindDeletion
 	}
-	return nil
+	w.buf = append(binary.BigEndian.AppendUint64(w.buf[:0], uint64(v.Mod)), kind)
+	keyBytes := len(w.buf)
+	w.buf, err = proto.MarshalOptions{}.MarshalAppend(w.buf, &mvccpb.KeyValue{
+		Key: v.Key, Value: v.Value, CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version, Lease: v.Lease,
+	})
+	if err != nil {
+		return err
+	}
+	w.added++
+	return w.changes.Add(w.ctx, w.buf[:keyBytes], w.buf[keyBytes:])
 }
 
-// Deletions adds keys that the revision deleted. Its calls must directly follow Begin, and together add all of those.
-func (w *Writer) Deletions(keys [][]byte) error {
-	for _, key := range keys {
-		if err := w.runs.add(&mvccpb.KeyValue{Key: key, ModRevision: int64(w.rev)}); err != nil {
-			return err
-		}
-	}
-	w.whole, w.deletions = true, w.deletions+int64(len(keys))
-	return nil
-}
-
-// Lease adds a lease: what was granted, and what was left at the last checkpoint or 0, in seconds.
-func (w *Writer) Lease(id, ttl, remaining int64) error {
-	w.leases = append(w.leases, lease{id, ttl, remaining})
+// Lease adds a lease. etcd raises an unknown TTL to its minimum.
+func (w *Writer) Lease(id int64, rec regionpb.LeaseRecord) error {
+	w.leases = append(w.leases, lease{id, rec.TTL, rec.Remaining})
 	return nil
 }
 
@@ -177,10 +178,7 @@ var (
 )
 
 // Finish writes the file.
-func (w *Writer) Finish(ctx context.Context, m Meta) error {
-	if err := w.runs.spill(); err != nil {
-		return err
-	}
+func (w *Writer) Finish(m Meta) error {
 	// Nothing here outlives the process, so nothing is synced. Like etcd's, the file has no list of
 	// its free pages.
 	opts := &bbolt.Options{NoSync: true, NoGrowSync: true, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
@@ -191,13 +189,13 @@ func (w *Writer) Finish(ctx context.Context, m Meta) error {
 	if err := w.db.Update(func(tx *bbolt.Tx) error { return w.writeMeta(tx, m) }); err != nil {
 		return err
 	}
-	if err := w.writeLeases(ctx); err != nil {
+	if err := w.writeLeases(); err != nil {
 		return err
 	}
-	if err := w.writeKeys(ctx); err != nil {
+	if err := w.writeKeys(); err != nil {
 		return err
 	}
-	if err := w.runs.close(); err != nil {
+	if err := w.changes.Close(); err != nil {
 		return err
 	}
 	w.tx, err = w.db.Begin(false)
@@ -247,7 +245,7 @@ func (w *Writer) writeMeta(tx *bbolt.Tx, m Meta) error {
 			return err
 		}
 	}
-	if w.whole {
+	if m.Whole {
 		if err := put("meta", WholeKey, []byte{1}); err != nil {
 			return err
 		}
@@ -294,7 +292,7 @@ func revisionKey(main, sub int64) []byte {
 	return binary.BigEndian.AppendUint64(append(k, '_'), uint64(sub))
 }
 
-func (w *Writer) writeLeases(ctx context.Context) error {
+func (w *Writer) writeLeases() error {
 	slices.SortFunc(w.leases, func(a, b lease) int { return cmp.Compare(uint64(a.id), uint64(b.id)) })
 	b := batch{w: w, bucket: bucketLease}
 	for _, l := range w.leases {
@@ -302,41 +300,46 @@ func (w *Writer) writeLeases(ctx context.Context) error {
 		if err != nil {
 			return errors.Join(err, b.abort())
 		}
-		if err := b.put(ctx, binary.BigEndian.AppendUint64(nil, uint64(l.id)), value); err != nil {
+		if err := b.put(binary.BigEndian.AppendUint64(nil, uint64(l.id)), value); err != nil {
 			return errors.Join(err, b.abort())
 		}
 	}
-	return b.commit(ctx)
+	return b.commit()
 }
 
-func (w *Writer) writeKeys(ctx context.Context) error {
+func (w *Writer) writeKeys() error {
 	b := batch{w: w, bucket: bucketKey}
 	var main, sub, done int64
-	err := w.runs.merge(func(rev int64, value []byte) error {
-		// What one transaction wrote has one revision, and its changes are numbered. Their own numbers
-		// are not in what is read; the order of keys is as good, and the same each time.
-		if sub++; rev != main {
+	for r, err := range w.changes.All(w.ctx) {
+		if err != nil {
+			return errors.Join(err, b.abort())
+		}
+		// An export lacks the positions of the changes within their revision. The sort order serves as well, and is stable.
+		rev, kind := int64(binary.BigEndian.Uint64(r.Key)), r.Key[8]
+		sub++
+		if rev != main {
 			main, sub = rev, 0
 		}
 		done++
 		if w.Progress != nil && b.tx == nil { // between two batches
-			w.Progress(done, w.runs.added)
+			w.Progress(done, w.added)
 		}
 		key := revisionKey(main, sub)
-		if main == int64(w.rev) && sub < w.deletions { // they were added first
+		if kind == kindDeletion {
 			key = append(key, 't')
 		}
-		return b.put(ctx, key, value)
-	})
+		if err := b.put(key, bytes.Clone(r.Value)); err != nil {
+			return errors.Join(err, b.abort())
+		}
+	}
 	// etcdutl takes the newest record for the snapshot's revision. If that revision only deleted keys, a tombstone
 	// stands in for them. It has the empty key, which no client can read or watch.
-	if err == nil && max(main, 1) < int64(w.rev) {
-		err = b.put(ctx, append(revisionKey(int64(w.rev), 0), 't'), []byte{})
+	if max(main, 1) < int64(w.rev) {
+		if err := b.put(append(revisionKey(int64(w.rev), 0), 't'), []byte{}); err != nil {
+			return errors.Join(err, b.abort())
+		}
 	}
-	if err != nil {
-		return errors.Join(err, b.abort())
-	}
-	return b.commit(ctx)
+	return b.commit()
 }
 
 // batch fills a bucket in order, by transactions of bounded size.
@@ -348,7 +351,7 @@ type batch struct {
 }
 
 // put may keep what it is given.
-func (b *batch) put(ctx context.Context, key, value []byte) error {
+func (b *batch) put(key, value []byte) error {
 	if b.tx == nil {
 		var err error
 		if b.tx, err = b.w.db.Begin(true); err != nil {
@@ -364,14 +367,14 @@ func (b *batch) put(ctx context.Context, key, value []byte) error {
 	if b.bytes += len(value) + itemBytes; b.bytes < batchBytesMax {
 		return nil
 	}
-	return b.commit(ctx)
+	return b.commit()
 }
 
-func (b *batch) commit(ctx context.Context) error {
+func (b *batch) commit() error {
 	if b.tx == nil {
 		return nil
 	}
-	if err := ctx.Err(); err != nil {
+	if err := b.w.ctx.Err(); err != nil {
 		return errors.Join(err, b.abort())
 	}
 	if err := b.w.room(); err != nil {
@@ -406,8 +409,5 @@ func (w *Writer) Close() error {
 	if w.db != nil {
 		errs = append(errs, w.db.Close())
 	}
-	if w.runs != nil {
-		errs = append(errs, w.runs.close())
-	}
-	return errors.Join(append(errs, os.RemoveAll(w.dir))...)
+	return errors.Join(append(errs, w.changes.Close(), os.RemoveAll(w.dir))...)
 }

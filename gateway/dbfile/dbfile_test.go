@@ -18,7 +18,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/region/regionpb"
 )
 
 var testMeta = Meta{Index: 77, Term: 5, Version: "3.7.0", Members: []*pb.Member{
@@ -72,7 +74,7 @@ func contents(t *testing.T, w *Writer) map[string][]string {
 func newWriter(t *testing.T) (*Writer, string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "snapshots")
-	w, err := New(dir, nil)
+	w, err := New(t.Context(), dir, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,17 +97,15 @@ func TestBuckets(t *testing.T) {
 	w, dir := newWriter(t)
 	if err := errors.Join(
 		w.Begin(4),
-		w.Keys([]*mvccpb.KeyValue{{Key: []byte("void"), ModRevision: 3, CreateRevision: 3, Version: 1}}),
-		w.Lease(9, 9, 9),
+		w.Key(&mvcc.Version{Key: []byte("void"), Mod: 3, Create: 3, Version: 1}),
+		w.Lease(9, regionpb.LeaseRecord{TTL: 9, Remaining: 9}),
 		w.Begin(6), // what came before is void
-		w.Lease(-1, 100, 0),
-		w.Lease(0x73ab, 60, 45),
-		w.Keys([]*mvccpb.KeyValue{
-			{Key: []byte("a"), Value: []byte("1"), CreateRevision: 2, ModRevision: 5, Version: 3, Lease: 0x73ab},
-			{Key: []byte("b"), Value: []byte("2"), CreateRevision: 2, ModRevision: 2, Version: 1},
-		}),
-		w.Keys([]*mvccpb.KeyValue{{Key: []byte("c"), CreateRevision: 5, ModRevision: 5, Version: 1}}),
-		w.Finish(t.Context(), testMeta),
+		w.Lease(-1, regionpb.LeaseRecord{TTL: 100}),
+		w.Lease(0x73ab, regionpb.LeaseRecord{TTL: 60, Remaining: 45}),
+		w.Key(&mvcc.Version{Key: []byte("a"), Value: []byte("1"), Create: 2, Mod: 5, Version: 3, Lease: 0x73ab}),
+		w.Key(&mvcc.Version{Key: []byte("b"), Value: []byte("2"), Create: 2, Mod: 2, Version: 1}),
+		w.Key(&mvcc.Version{Key: []byte("c"), Create: 5, Mod: 5, Version: 1}),
+		w.Finish(testMeta),
 	); err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +159,9 @@ func TestBuckets(t *testing.T) {
 // runs, and compares with sorting in memory.
 func TestManyRuns(t *testing.T) {
 	w, dir := newWriter(t)
-	w.runBytes = 1 << 20
+	w.changes.MemoryBytes = 1 << 20
+	runs := 0
+	w.changes.CheckRoom = func() error { runs++; return nil }
 	if err := w.Begin(500); err != nil {
 		t.Fatal(err)
 	}
@@ -169,14 +171,14 @@ func TestManyRuns(t *testing.T) {
 		kv := &mvccpb.KeyValue{Key: fmt.Appendf(nil, "k%05d", i), Value: make([]byte, rng.IntN(1500)),
 			CreateRevision: 2, ModRevision: 2 + rng.Int64N(400), Version: 1}
 		all = append(all, kv)
-		if err := w.Keys(all[i:]); err != nil {
+		if err := w.Key(&mvcc.Version{Key: kv.Key, Value: kv.Value, Create: 2, Mod: mvcc.Revision(kv.ModRevision), Version: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n := len(w.runs.ends); n < 5 {
-		t.Errorf("only %d runs", n)
+	if runs < 5 {
+		t.Errorf("only %d runs", runs)
 	}
-	if err := w.Finish(t.Context(), testMeta); err != nil {
+	if err := w.Finish(testMeta); err != nil {
 		t.Fatal(err)
 	}
 	defer closed(t, w, dir)
@@ -199,10 +201,33 @@ func TestManyRuns(t *testing.T) {
 	}
 }
 
+// A backup sends its tombstones after its keys, and they must still come first in their revision.
+func TestDeletions(t *testing.T) {
+	w, dir := newWriter(t)
+	if err := errors.Join(
+		w.Begin(6),
+		w.Key(&mvcc.Version{Key: []byte("a"), Create: 6, Mod: 6, Version: 1}),
+		w.Key(&mvcc.Version{Key: []byte("z"), Mod: 6}),
+		w.Key(&mvcc.Version{Key: []byte("b"), Mod: 6}),
+		w.Finish(Meta{Whole: true}),
+	); err != nil {
+		t.Fatal(err)
+	}
+	defer closed(t, w, dir)
+	want := []string{
+		"00000000000000065f000000000000000074 = 0a017a1806",
+		"00000000000000065f000000000000000174 = 0a01621806",
+		"00000000000000065f0000000000000002 = 0a0161100618062001",
+	}
+	if got := contents(t, w); !slices.Equal(got["key"], want) || !slices.Contains(got["meta"], WholeKey+" = \x01") {
+		t.Errorf("got %q, want keys %q", got, want)
+	}
+}
+
 // TestEmpty is a store that never had a key.
 func TestEmpty(t *testing.T) {
 	w, dir := newWriter(t)
-	if err := errors.Join(w.Begin(1), w.Finish(t.Context(), testMeta)); err != nil {
+	if err := errors.Join(w.Begin(1), w.Finish(testMeta)); err != nil {
 		t.Fatal(err)
 	}
 	defer closed(t, w, dir)
@@ -217,7 +242,7 @@ func TestStops(t *testing.T) {
 		for _, cancels := range []bool{false, true} {
 			w, dir := newWriter(t)
 			ctx, cancel := context.WithCancel(t.Context())
-			w.runBytes = 2048
+			w.ctx, w.changes.MemoryBytes = ctx, 2048
 			n := 0
 			w.free = func() (uint64, error) {
 				if n++; n > rooms {
@@ -230,13 +255,13 @@ func TestStops(t *testing.T) {
 			}
 			err := w.Begin(9)
 			for i := 0; i < 2 && err == nil; i++ {
-				err = w.Keys([]*mvccpb.KeyValue{{Key: []byte{byte(i)}, Value: make([]byte, 2048), ModRevision: 3}})
+				err = w.Key(&mvcc.Version{Key: []byte{byte(i)}, Value: make([]byte, 2048), Mod: 3, Version: 1})
 			}
 			if err == nil {
-				err = w.Lease(1, 1, 1)
+				err = w.Lease(1, regionpb.LeaseRecord{TTL: 1, Remaining: 1})
 			}
 			if err == nil {
-				err = w.Finish(ctx, testMeta)
+				err = w.Finish(testMeta)
 			}
 			want := ErrNoSpace
 			if cancels {
@@ -255,13 +280,13 @@ func TestStops(t *testing.T) {
 // Earlier releases accepted longer names, so the error must say what to do about one.
 func TestLongNames(t *testing.T) {
 	for size, want := range map[int]string{NameBytesMax: "<nil>", NameBytesMax + 1: "delete it"} {
-		w, err := New(t.TempDir(), nil)
+		w, err := New(t.Context(), t.TempDir(), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		meta := testMeta
 		meta.Auth = []pdpb.Setting{{Name: "authRoles/" + strings.Repeat("r", size), Value: []byte{1}}}
-		err = errors.Join(w.Begin(1), w.Finish(t.Context(), meta), w.Close())
+		err = errors.Join(w.Begin(1), w.Finish(meta), w.Close())
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("a name of %d bytes: got %v, want %s", size, err, want)
 		}

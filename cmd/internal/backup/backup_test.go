@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -148,10 +149,28 @@ func TestIncomplete(t *testing.T) {
 
 func TestInvalidExport(t *testing.T) {
 	s := sample(5, 2)
-	for want, list := range map[string][]*response{"no header": nil, "lacks lease": {s[0], s[2]}, "out of order": {s[0], s[1], s[3], s[2]}} {
+	tombstone := &response{Keys: []*backuppb.Key{{Key: []byte("k"), ModRevision: 5}}}
+	for want, list := range map[string][]*response{
+		"no header": nil, "lacks lease": {s[0], s[2]}, "out of order": {s[0], s[1], s[3], s[2]}, "without a version": {s[0], tombstone},
+	} {
 		if err := save(t.TempDir(), list, eof); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+// A backup's own export sends the leases last, and the router's sends them first. Both must give the same files.
+func TestLeasesAfterKeys(t *testing.T) {
+	source := saved(t, sample(5, 21))
+	w, err := Create(t.TempDir(), Options{RangeBytes: 40})
+	check(t, err)
+	check(t, w.Begin(sample(5, 0)[0].Header))
+	check(t, source.Export(t.Context(), func(int) bool { return true }, w, nil))
+	copied, err := w.Commit()
+	check(t, errors.Join(err, w.Close()))
+	copied.Created = source.Created
+	if !reflect.DeepEqual(*copied, source.Manifest) {
+		t.Errorf("got %+v, want %+v", *copied, source.Manifest)
 	}
 }
 

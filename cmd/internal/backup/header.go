@@ -21,3 +21,13 @@ func NewHeader(cluster uint64, rev mvcc.Revision, settings []pdpb.Setting, regio
 	}
 	return h
 }
+
+// keyRecord returns a version as responses and files hold it. The two share their bytes.
+func keyRecord(v *mvcc.Version) *backuppb.Key {
+	return &backuppb.Key{Key: v.Key, Value: v.Value, CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version, Lease: v.Lease}
+}
+
+// versionOf is the inverse of keyRecord.
+func versionOf(k *backuppb.Key) *mvcc.Version {
+	return &mvcc.Version{Key: k.Key, Value: k.Value, Create: mvcc.Revision(k.CreateRevision), Mod: mvcc.Revision(k.ModRevision), Version: k.Version, Lease: k.Lease}
+}

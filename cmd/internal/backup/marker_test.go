@@ -15,7 +15,7 @@ func TestDestinationIsEmptied(t *testing.T) {
 	w, err := CreateIn(t.Context(), store, Options{RangeBytes: 40})
 	check(t, err)
 	for _, resp := range sample(5, 3) {
-		check(t, w.Add(resp))
+		check(t, w.add(resp))
 	}
 	check(t, store.Delete(t.Context(), authFile))
 	if _, err := w.save(replay(nil)); err == nil || !strings.Contains(err.Error(), authFile+" is missing") {
@@ -28,7 +28,7 @@ func TestAnotherBackupAppearsInTheDirectory(t *testing.T) {
 	w, err := Create(dir, Options{RangeBytes: 40})
 	check(t, err)
 	for _, resp := range sample(5, 3) {
-		check(t, w.Add(resp))
+		check(t, w.add(resp))
 	}
 	check(t, os.Rename(dir, dir+".away"))
 	_, err = Save(dir, replay(sample(9, 3)), Options{RangeBytes: 40})

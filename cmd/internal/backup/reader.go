@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/internal/backup/backuppb"
 	"braid/cmd/internal/backup/objstore"
+	"braid/internal/export"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -83,8 +84,8 @@ func (r *Reader) ReadRange(ctx context.Context, i int, visit func(*mvcc.Version)
 		if bytes.Compare(k.Key, previous) <= 0 || !span.Contains(k.Key) {
 			return fmt.Errorf("key %.64q is out of order", k.Key)
 		}
-		v := &mvcc.Version{Key: k.Key, Value: k.Value, Create: mvcc.Revision(k.CreateRevision), Mod: mvcc.Revision(k.ModRevision),
-			Sub: position, Version: k.Version, Lease: k.Lease}
+		v := versionOf(&k)
+		v.Sub = position
 		if v.Check() != nil || v.Tombstone() || k.ModRevision > r.Revision {
 			return fmt.Errorf("key %.64q has an invalid revision or version", k.Key)
 		}
@@ -107,6 +108,43 @@ func (r *Reader) ReadLeases(ctx context.Context, visit func(id int64, rec region
 		}
 		return visit(l.Id, rec)
 	})
+}
+
+// Export sends the keys of the wanted ranges, the tombstones of the backup's revision, and the leases. It does not open
+// the files of other ranges. progress may be nil, and counts keys.
+func (r *Reader) Export(ctx context.Context, wants func(i int) bool, to export.Receiver, progress func(done, total int64)) error {
+	var wanted []int
+	m := meter{report: progress, total: int64(len(r.Deleted))}
+	for i, file := range r.Ranges {
+		if wants(i) {
+			wanted = append(wanted, i)
+			m.total += file.Records
+		}
+	}
+	send := func(v *mvcc.Version) error {
+		m.count(v)
+		return to.Key(v)
+	}
+	for _, i := range wanted {
+		if err := r.ReadRange(ctx, i, send); err != nil {
+			return err
+		}
+	}
+	if err := r.ReadDeletions(send); err != nil {
+		return err
+	}
+	return r.ReadLeases(ctx, to.Lease)
+}
+
+// ReadDeletions visits the tombstones of the backup's revision. Their positions follow those of the live keys.
+func (r *Reader) ReadDeletions(visit func(*mvcc.Version) error) error {
+	keys, _ := r.Size()
+	for i, key := range r.Deleted {
+		if err := visit(&mvcc.Version{Key: key, Mod: mvcc.Revision(r.Revision), Sub: keys + int64(i)}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // ReadAuth returns the users and roles.

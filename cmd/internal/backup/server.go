@@ -7,15 +7,16 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/backup/backuppb"
+	"braid/internal/export"
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/region/regionpb"
 	"braid/router"
 )
 
@@ -34,7 +35,7 @@ var errStalled = errors.New("the client stopped reading")
 
 // Source is the cluster's data, as router.Router provides it.
 type Source interface {
-	Export(context.Context, router.Export) error
+	Export(context.Context, export.Receiver, router.ExportOptions) error
 	Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error)
 }
 
@@ -88,10 +89,10 @@ func (s *Server) export(ctx context.Context, out chan<- *backuppb.ExportResponse
 		return status.Errorf(codes.ResourceExhausted, "this node is already serving %d backups", exportsMax)
 	}
 	began := time.Now()
-	e := &export{server: s, ctx: ctx, out: out}
-	err := s.Source.Export(ctx, e)
+	e := &encoder{server: s, ctx: ctx, out: out, next: &backuppb.ExportResponse{}}
+	err := s.Source.Export(ctx, e, router.ExportOptions{PageTimeout: PageTimeout, Begin: e.begin, EndPage: e.flush})
 	if err == nil {
-		err = e.send(&backuppb.ExportResponse{})
+		err = e.flush()
 	}
 	if err == nil {
 		s.Logger.Info("finished backup", zap.Duration("took", time.Since(began)))
@@ -107,17 +108,15 @@ func (s *Server) export(ctx context.Context, out chan<- *backuppb.ExportResponse
 	return status.Error(codes.Aborted, err.Error())
 }
 
-// export implements router.Export.
-type export struct {
+// encoder is an export.Receiver that sends responses. It keeps the bytes of keys and values, as the router allows.
+type encoder struct {
 	server *Server
 	ctx    context.Context
 	out    chan<- *backuppb.ExportResponse
-	leases []*backuppb.Lease // for the next response
+	next   *backuppb.ExportResponse
 }
 
-func (e *export) PageTimeout() time.Duration { return PageTimeout }
-
-func (e *export) Begin(rev mvcc.Revision) error {
+func (e *encoder) begin(rev mvcc.Revision) error {
 	s := e.server
 	s.Logger.Info("starting backup", zap.Int64("revision", int64(rev)))
 	ctx, cancel := context.WithTimeout(e.ctx, PageTimeout)
@@ -138,11 +137,11 @@ func (e *export) Begin(rev mvcc.Revision) error {
 			s.Logger.Info("the backup lacks the deletions of its revision; a watch from it will be canceled as compacted", zap.Error(err))
 		}
 	}
-	e.leases = nil
-	return e.send(&backuppb.ExportResponse{Header: h})
+	e.next = &backuppb.ExportResponse{Header: h}
+	return e.flush()
 }
 
-func (e *export) estimateKeys() int64 {
+func (e *encoder) estimateKeys() int64 {
 	ctx, cancel := context.WithTimeout(e.ctx, 5*time.Second)
 	defer cancel()
 	resp, err := e.server.Source.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true})
@@ -152,26 +151,22 @@ func (e *export) estimateKeys() int64 {
 	return resp.GetCount()
 }
 
-func (e *export) Keys(page []*mvccpb.KeyValue) error {
-	keys := make([]*backuppb.Key, len(page))
-	for i, kv := range page {
-		keys[i] = &backuppb.Key{Key: kv.Key, Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
-	}
-	return e.send(&backuppb.ExportResponse{Keys: keys})
+func (e *encoder) Key(v *mvcc.Version) error {
+	e.next.Keys = append(e.next.Keys, keyRecord(v))
+	return nil
 }
 
-func (e *export) Lease(id, ttl, remaining int64) error {
-	e.leases = append(e.leases, &backuppb.Lease{Id: id, Ttl: ttl, Remaining: remaining})
-	if len(e.leases) < leasesPerResponse {
+func (e *encoder) Lease(id int64, rec regionpb.LeaseRecord) error {
+	e.next.Leases = append(e.next.Leases, &backuppb.Lease{Id: id, Ttl: rec.TTL, Remaining: rec.Remaining})
+	if len(e.next.Leases) < leasesPerResponse {
 		return nil
 	}
-	return e.send(&backuppb.ExportResponse{})
+	return e.flush()
 }
 
-func (e *export) EndedLease(id, remaining int64) error { return e.Lease(id, 0, remaining) }
-
-func (e *export) send(resp *backuppb.ExportResponse) error {
-	resp.Leases, e.leases = e.leases, nil
+func (e *encoder) flush() error {
+	resp := e.next
+	e.next = &backuppb.ExportResponse{}
 	select {
 	case e.out <- resp:
 		return nil

@@ -19,6 +19,7 @@ import (
 	"braid/cmd/internal/backup/backuppb"
 	"braid/cmd/internal/backup/objstore"
 	"braid/mvcc"
+	"braid/region/regionpb"
 )
 
 // DefaultRangeBytes is half the default split size, so restored regions have room to grow.
@@ -71,7 +72,7 @@ func (w *Writer) save(recv func() (*backuppb.ExportResponse, error)) (m *Manifes
 			return w.Commit()
 		}
 		if err == nil {
-			err = w.Add(resp)
+			err = w.add(resp)
 		}
 		if err != nil {
 			return nil, err
@@ -81,7 +82,8 @@ func (w *Writer) save(recv func() (*backuppb.ExportResponse, error)) (m *Manifes
 
 var errNoHeader = errors.New("the export has no header")
 
-// Writer writes one backup. It keeps the leases in memory, and must be closed.
+// Writer is an export.Receiver that writes one backup. Call Begin, then Key and Lease, then Commit. It keeps
+// the leases in memory, and must be closed.
 type Writer struct {
 	ctx       context.Context
 	options   Options
@@ -92,12 +94,13 @@ type Writer struct {
 	created   []string // names that may exist, the marker first
 	committed bool
 
-	manifest       Manifest
-	current        *fileWriter // of the last range
-	splitKeys      [][]byte    // those above the last range's start
-	lastKey        []byte
-	keys, estimate int64
-	leases         map[int64]*backuppb.Lease
+	manifest  Manifest
+	current   *fileWriter // of the last range
+	splitKeys [][]byte    // those above the last range's start
+	lastKey   []byte
+	progress  meter
+	leases    map[int64]*backuppb.Lease
+	awaited   map[int64]bool // leases that only keys have named so far
 }
 
 // CreateIn starts a backup in s, which must be empty. ctx governs the writer, apart from Close.
@@ -194,10 +197,10 @@ func (w *Writer) Close() error {
 	return nil
 }
 
-// Add writes the next response of an export. It retains the response's leases and keys, but no values.
-func (w *Writer) Add(resp *backuppb.ExportResponse) error {
+// add writes the next response of an export.
+func (w *Writer) add(resp *backuppb.ExportResponse) error {
 	if resp.Header != nil {
-		if err := w.begin(resp.Header); err != nil {
+		if err := w.Begin(resp.Header); err != nil {
 			return err
 		}
 	}
@@ -205,60 +208,78 @@ func (w *Writer) Add(resp *backuppb.ExportResponse) error {
 		return errNoHeader
 	}
 	for _, l := range resp.Leases {
-		w.leases[l.Id] = l
-	}
-	for _, k := range resp.Keys {
-		if err := w.addKey(k); err != nil {
+		if err := w.Lease(l.Id, regionpb.LeaseRecord{TTL: l.Ttl, Remaining: l.Remaining}); err != nil {
 			return err
 		}
 	}
-	if w.options.Progress != nil {
-		w.options.Progress(w.keys, w.estimate)
+	for _, k := range resp.Keys {
+		if err := w.Key(versionOf(k)); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-func (w *Writer) begin(h *backuppb.Header) (err error) {
+// Begin starts the backup, and discards anything that was written before.
+func (w *Writer) Begin(h *backuppb.Header) (err error) {
 	if err := w.truncate(1); err != nil {
 		return err
 	}
 	w.manifest = Manifest{ClusterID: fmt.Sprintf("%x", h.ClusterId), Revision: h.Revision, Created: time.Now().UTC().Truncate(time.Second),
 		Whole: h.Whole, Deleted: h.Deleted, RegionReplicas: int(h.RegionReplicas)}
-	w.lastKey, w.keys, w.estimate, w.leases = nil, 0, h.EstimatedKeys, map[int64]*backuppb.Lease{}
-	w.splitKeys = h.SplitKeys
+	w.lastKey, w.splitKeys = nil, h.SplitKeys
+	w.leases, w.awaited = map[int64]*backuppb.Lease{}, map[int64]bool{}
+	w.progress = meter{report: w.options.Progress, total: h.EstimatedKeys}
 	if w.manifest.Auth, err = writeAll(w, authFile, h.Auth); err != nil {
 		return err
 	}
 	return w.openRange(Range{})
 }
 
-func (w *Writer) addKey(k *backuppb.Key) error {
-	if bytes.Compare(k.Key, w.lastKey) <= 0 {
-		return fmt.Errorf("the export has key %.64q out of order", k.Key)
+// Key adds a live key. The keys that the revision deleted belong in the header.
+func (w *Writer) Key(v *mvcc.Version) error {
+	if v.Tombstone() {
+		return fmt.Errorf("the export has key %.64q without a version", v.Key)
 	}
-	for ; len(w.splitKeys) > 0 && bytes.Compare(w.splitKeys[0], k.Key) <= 0; w.splitKeys = w.splitKeys[1:] {
+	if bytes.Compare(v.Key, w.lastKey) <= 0 {
+		return fmt.Errorf("the export has key %.64q out of order", v.Key)
+	}
+	for ; len(w.splitKeys) > 0 && bytes.Compare(w.splitKeys[0], v.Key) <= 0; w.splitKeys = w.splitKeys[1:] {
 		if err := w.nextRange(Range{Start: w.splitKeys[0]}); err != nil {
 			return err
 		}
 	}
 	if w.current.raw >= w.options.RangeBytes {
-		if err := w.nextRange(Range{Start: separator(w.lastKey, k.Key), BySize: true}); err != nil {
+		if err := w.nextRange(Range{Start: separator(w.lastKey, v.Key), BySize: true}); err != nil {
 			return err
 		}
 	}
-	if k.Lease != 0 {
-		l := w.leases[k.Lease]
-		if l == nil {
-			return fmt.Errorf("the export lacks lease %x of key %.64q", uint64(k.Lease), k.Key)
-		}
-		if n := len(l.Spans); n == 0 || n < leaseSpansMax && bytes.Compare(l.Spans[n-1].Start, w.lastRange().Start) < 0 {
-			l.Spans = append(l.Spans, &backuppb.Span{Start: k.Key})
-		}
-		l.Spans[len(l.Spans)-1].End = mvcc.Key(k.Key).End
+	if v.Lease != 0 {
+		w.attach(v.Lease, v.Key)
 	}
-	w.lastKey = k.Key
-	w.keys++
-	return w.current.add(k)
+	w.lastKey = append(w.lastKey[:0], v.Key...)
+	w.progress.count(v)
+	return w.current.add(keyRecord(v))
+}
+
+// attach extends the spans of a lease to a key of the last range.
+func (w *Writer) attach(id int64, key []byte) {
+	l := w.leases[id]
+	if l == nil {
+		l = &backuppb.Lease{Id: id}
+		w.leases[id], w.awaited[id] = l, true
+	}
+	if n := len(l.Spans); n == 0 || n < leaseSpansMax && bytes.Compare(l.Spans[n-1].Start, w.lastRange().Start) < 0 {
+		l.Spans = append(l.Spans, &backuppb.Span{Start: bytes.Clone(key)})
+	}
+	l.Spans[len(l.Spans)-1].End = mvcc.Key(key).End
+}
+
+// Lease adds a lease, before or after its keys. Its spans come from those keys.
+func (w *Writer) Lease(id int64, rec regionpb.LeaseRecord) error {
+	w.leases[id] = &backuppb.Lease{Id: id, Ttl: rec.TTL, Remaining: rec.Remaining, Spans: w.leases[id].GetSpans()}
+	delete(w.awaited, id)
+	return nil
 }
 
 // separator returns the shortest prefix of next that sorts after the smaller key previous.
@@ -295,6 +316,10 @@ func (w *Writer) closeRange() (err error) {
 func (w *Writer) Commit() (*Manifest, error) {
 	if w.current == nil {
 		return nil, errNoHeader
+	}
+	if len(w.awaited) > 0 {
+		id := slices.Min(slices.Collect(maps.Keys(w.awaited)))
+		return nil, fmt.Errorf("the export lacks lease %x of key %.64q", uint64(id), w.leases[id].Spans[0].Start)
 	}
 	for _, key := range w.splitKeys {
 		if err := w.nextRange(Range{Start: key}); err != nil {

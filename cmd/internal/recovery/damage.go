@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"braid/internal/export"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
@@ -74,7 +75,7 @@ func (r *Recovery) findDamage(ctx context.Context) error {
 	for i, p := range r.cover.parts {
 		r.o.Progress("looking for damaged replicas", int64(i), int64(len(r.cover.parts)))
 		part := cover{revision: r.cover.revision, parts: []replica{p}}
-		_, err := part.read(ctx, mvcc.ScanOptions{}, func(*mvcc.Version) error { return nil }, func(_, _, _ int64) error { return nil })
+		_, err := part.export(ctx, export.Discard{})
 		if errors.Is(err, mvcc.ErrCorrupt) {
 			owner := slices.IndexFunc(r.survivors, func(s *survivor) bool { return p.state == spanReader(s.state) })
 			r.damage.add(r.survivors[owner], p.span, err)

@@ -1,23 +1,21 @@
 package recovery
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/raft/v3"
 
 	"braid/cmd/internal/recovery/survivorpb"
 	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/export"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
 	"braid/raftstore/wal"
 	"braid/region"
 	"braid/region/regionpb"
-	"braid/router"
 )
 
 // Local is the state of a running member.
@@ -36,7 +34,7 @@ type Local struct {
 // Export sends the keys and leases at the newest revision that the member holds completely, and returns that revision.
 // If it lacks ranges, the members that it can reach take part. It needs no quorum. Ranges that all of them lack give an
 // *IncompleteError.
-func (l Local) Export(ctx context.Context, to router.Receiver) (rev mvcc.Revision, err error) {
+func (l Local) Export(ctx context.Context, begin export.Begin, to export.Receiver) (rev mvcc.Revision, err error) {
 	h, err := l.history(ctx)
 	if err != nil {
 		return 0, err
@@ -61,18 +59,11 @@ func (l Local) Export(ctx context.Context, to router.Receiver) (rev mvcc.Revisio
 	if err != nil {
 		return 0, err
 	}
-	if err := to.Begin(c.revision); err != nil {
+	if err := begin(c.revision); err != nil {
 		return 0, err
 	}
-	_, err = c.read(ctx, mvcc.ScanOptions{}, func(v *mvcc.Version) error { return to.Keys([]*mvccpb.KeyValue{keyValueOf(v)}) }, to.Lease)
+	_, err = c.export(ctx, to)
 	return c.revision, err
-}
-
-func keyValueOf(v *mvcc.Version) *mvccpb.KeyValue {
-	return &mvccpb.KeyValue{
-		Key: bytes.Clone(v.Key), Value: bytes.Clone(v.Value),
-		CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version, Lease: v.Lease,
-	}
 }
 
 func replicaOf(state spanReader, r *survivorpb.Replica) replica {

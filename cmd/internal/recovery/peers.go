@@ -114,6 +114,13 @@ func (l Local) readPage(ctx context.Context, req *regionpb.ReadRequest) (page *r
 	return page, errors.Join(err, ctx.Err())
 }
 
+func keyValueOf(v *mvcc.Version) *mvccpb.KeyValue {
+	return &mvccpb.KeyValue{
+		Key: bytes.Clone(v.Key), Value: bytes.Clone(v.Value),
+		CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version, Lease: v.Lease,
+	}
+}
+
 // withPeers returns the local replicas, which state holds, and those of the reachable members. It leaves out replicas
 // that have applied a change of users or roles which this member lacks: the request was not authorized against that, and
 // the export would not contain it. unused says why some replicas are missing.

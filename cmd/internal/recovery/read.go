@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"braid/internal/export"
 	"braid/mvcc"
 	"braid/region/regionpb"
 )
@@ -17,32 +18,17 @@ type Contents struct {
 	Orphans int64
 }
 
-// read visits the live keys in order, and then the leases. A version is valid only during its call.
-func (c *cover) read(ctx context.Context, opts mvcc.ScanOptions, key func(*mvcc.Version) error, lease func(id, ttl, remaining int64) error) (Contents, error) {
+// export sends the live keys, except orphans, and then the leases.
+func (c *cover) export(ctx context.Context, to export.Receiver) (n Contents, err error) {
 	leases, err := c.leases()
-	if err != nil {
-		return Contents{}, err
-	}
-	n, err := c.readKeys(ctx, opts, leases, key)
 	if err != nil {
 		return n, err
 	}
-	for id, l := range leases {
-		if err := lease(id, l.ttl, l.remaining); err != nil {
-			return n, err
-		}
-		n.Leases++
-	}
-	return n, ctx.Err()
-}
-
-// readKeys visits the live keys in order, except those whose lease is not in leases.
-func (c *cover) readKeys(ctx context.Context, opts mvcc.ScanOptions, leases map[int64]leaseTimes, key func(*mvcc.Version) error) (n Contents, err error) {
 	for _, p := range c.parts {
 		if p.state == nil {
 			continue
 		}
-		scanErr := p.state.Scan(p.span, c.revision, opts, func(v *mvcc.Version) bool {
+		scanErr := p.state.Scan(p.span, c.revision, mvcc.ScanOptions{}, func(v *mvcc.Version) bool {
 			if err = ctx.Err(); err != nil {
 				return false
 			}
@@ -51,14 +37,20 @@ func (c *cover) readKeys(ctx context.Context, opts mvcc.ScanOptions, leases map[
 				return true
 			}
 			n.Keys++
-			err = key(v)
+			err = to.Key(v)
 			return err == nil
 		})
 		if err := errors.Join(err, scanErr); err != nil {
 			return n, err
 		}
 	}
-	return n, nil
+	for id, l := range leases {
+		if err := to.Lease(id, regionpb.LeaseRecord{TTL: l.ttl, Remaining: l.remaining}); err != nil {
+			return n, err
+		}
+		n.Leases++
+	}
+	return n, ctx.Err()
 }
 
 type leaseTimes struct{ ttl, remaining int64 }

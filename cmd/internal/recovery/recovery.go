@@ -29,6 +29,7 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/rpc/standbypb"
 	"braid/gateway/auth"
+	"braid/internal/export"
 	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/order"
@@ -249,8 +250,7 @@ func (r *Recovery) plan(ctx context.Context) error {
 	p.FirstRevision, p.Lossless = raise.Above(p.Newest, time.Now()), r.losesNothing(&p)
 	r.cover.retire = !p.Lossless
 	// With values, so that damage shows before the operator confirms.
-	p.Contents, err = r.cover.read(ctx, mvcc.ScanOptions{},
-		r.reporting("counting keys", 0, func(*mvcc.Version) error { return nil }), func(_, _, _ int64) error { return nil })
+	p.Contents, err = r.cover.export(ctx, r.reporting("counting keys", 0, export.Discard{}))
 	if errors.Is(err, mvcc.ErrCorrupt) {
 		return errors.Join(err, r.findDamage(ctx))
 	}
@@ -259,16 +259,31 @@ func (r *Recovery) plan(ctx context.Context) error {
 	return err
 }
 
-// reporting adds progress reports to a visitor of keys.
-func (r *Recovery) reporting(stage string, total int64, visit func(*mvcc.Version) error) func(*mvcc.Version) error {
+// reporting adds progress reports to a receiver.
+func (r *Recovery) reporting(stage string, total int64, to export.Receiver) export.Receiver {
 	r.o.Progress(stage, 0, total)
-	var done int64
-	return func(v *mvcc.Version) error {
-		if done++; done%progressKeys == 0 || done == total {
-			r.o.Progress(stage, done, total)
-		}
-		return visit(v)
+	return &reporter{Receiver: to, progress: r.o.Progress, stage: stage, total: total}
+}
+
+type reporter struct {
+	export.Receiver
+	progress    Progress
+	stage       string
+	done, total int64
+}
+
+func (r *reporter) Key(v *mvcc.Version) error {
+	r.done++
+	if r.done%progressKeys == 0 || r.done == r.total {
+		r.progress(r.stage, r.done, r.total)
 	}
+	return r.Receiver.Key(v)
+}
+
+// copyTo sends the recovered state.
+func (r *Recovery) copyTo(ctx context.Context, to export.Receiver) error {
+	_, err := r.cover.export(ctx, r.reporting("copying keys", r.Plan.Keys, to))
+	return err
 }
 
 // Commit builds the new cluster and installs it in Options.Dir. It returns the folder that holds the
@@ -305,10 +320,7 @@ func (r *Recovery) build(ctx context.Context, dir string, generation uint64) err
 			restored.AutoSplitKeys = append(restored.AutoSplitKeys, d.Span.Start)
 		}
 	}
-	if err := restore.Write(dir, restored, func(w *restore.Writer) error {
-		_, err := r.cover.read(ctx, mvcc.ScanOptions{}, r.reporting("copying keys", r.Plan.Keys, w.Put), w.Lease)
-		return err
-	}); err != nil {
+	if err := restore.Write(dir, restored, func(to export.Receiver) error { return r.copyTo(ctx, to) }); err != nil {
 		return err
 	}
 	old := &r.survivors[0].identity

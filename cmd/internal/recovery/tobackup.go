@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -11,8 +10,6 @@ import (
 	"path/filepath"
 
 	"braid/cmd/internal/backup"
-	"braid/cmd/internal/backup/backuppb"
-	"braid/mvcc"
 )
 
 func (r *Recovery) createBackup() (err error) {
@@ -60,7 +57,7 @@ func within(path, dir string) (bool, error) {
 // SaveBackup writes the recovered state to Options.Backup. The backup has the raised revision, and a restore
 // compacts at the revision of a backup (U2).
 func (r *Recovery) SaveBackup(ctx context.Context) (m *backup.Manifest, err error) {
-	if err = r.export(ctx); err == nil {
+	if err = r.fillBackup(ctx); err == nil {
 		err = cmp.Or(r.removeScratch(), ctx.Err())
 	}
 	if err == nil {
@@ -72,24 +69,12 @@ func (r *Recovery) SaveBackup(ctx context.Context) (m *backup.Manifest, err erro
 	return m, nil
 }
 
-func (r *Recovery) export(ctx context.Context) error {
-	leases, err := r.cover.leases()
-	if err != nil {
+func (r *Recovery) fillBackup(ctx context.Context) error {
+	h := backup.NewHeader(r.Plan.ClusterID, r.Plan.FirstRevision, r.directory.Settings, r.directory.Regions)
+	h.Whole = true // a raised revision has no changes
+	h.RegionReplicas = int32(r.directory.RegionReplicas())
+	if err := r.backup.Begin(h); err != nil {
 		return err
 	}
-	first := &backuppb.ExportResponse{Header: backup.NewHeader(r.Plan.ClusterID, r.Plan.FirstRevision, r.directory.Settings, r.directory.Regions)}
-	first.Header.Whole = true // a raised revision has no changes
-	first.Header.RegionReplicas = int32(r.directory.RegionReplicas())
-	for id, l := range leases {
-		first.Leases = append(first.Leases, &backuppb.Lease{Id: id, Ttl: l.ttl, Remaining: l.remaining})
-	}
-	if err := r.backup.Add(first); err != nil {
-		return err
-	}
-	_, err = r.cover.readKeys(ctx, mvcc.ScanOptions{}, leases, r.reporting("copying keys", r.Plan.Keys, func(v *mvcc.Version) error {
-		return r.backup.Add(&backuppb.ExportResponse{Keys: []*backuppb.Key{{
-			Key: bytes.Clone(v.Key), Value: v.Value, CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version, Lease: v.Lease,
-		}}})
-	}))
-	return err
+	return r.copyTo(ctx, r.backup)
 }

@@ -68,14 +68,14 @@ func TestSnapshotCompactedAtTheNextRevision(t *testing.T) {
 		f, source := newFake(t)
 		f.write("k=v")
 		f.write("-k", "large="+strings.Repeat("v", backlogBytes))
-		file, err := dbfile.New(t.TempDir(), nil)
+		file, err := dbfile.New(t.Context(), t.TempDir(), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err = file.Begin(3); whole {
-			err = errors.Join(err, file.Deletions([][]byte{[]byte("k")}))
+			err = errors.Join(err, file.Key(&mvcc.Version{Key: []byte("k"), Mod: 3}))
 		}
-		if err := errors.Join(err, file.Finish(t.Context(), dbfile.Meta{})); err != nil {
+		if err := errors.Join(err, file.Finish(dbfile.Meta{Whole: whole})); err != nil {
 			t.Fatal(err)
 		}
 		var db bytes.Buffer

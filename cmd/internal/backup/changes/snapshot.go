@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/backup/backuppb"
-	"braid/cmd/internal/backup/extsort"
 	"braid/cmd/internal/backup/snapfile"
 	"braid/gateway/auth"
+	"braid/internal/extsort"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )

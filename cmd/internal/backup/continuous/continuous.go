@@ -19,11 +19,11 @@ import (
 	"golang.org/x/time/rate"
 
 	"braid/cmd/internal/backup/changes"
-	"braid/cmd/internal/backup/extsort"
 	"braid/cmd/internal/backup/objstore"
 	"braid/cmd/internal/backup/repository"
 	"braid/cmd/internal/backup/spool"
 	"braid/cmd/internal/base/task"
+	"braid/internal/extsort"
 )
 
 const (

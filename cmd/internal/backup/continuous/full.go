@@ -1,13 +1,11 @@
 package continuous
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
-	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
@@ -17,7 +15,6 @@ import (
 	"braid/cmd/internal/backup"
 	"braid/cmd/internal/backup/backuppb"
 	"braid/cmd/internal/backup/changes"
-	"braid/cmd/internal/backup/extsort"
 	"braid/cmd/internal/backup/objstore"
 	"braid/cmd/internal/backup/repository"
 	"braid/cmd/internal/backup/snapfile"
@@ -99,28 +96,10 @@ func (s *service) saveFull(ctx context.Context, store objstore.Store, o backup.O
 	return m, err
 }
 
-// saveSnapshot sorts a snapshot's versions by key, and saves the newest of each.
+// saveSnapshot saves the newest revision of a snapshot.
 func (s *service) saveSnapshot(ctx context.Context, c *snapfile.Content, store objstore.Store, o backup.Options) (_ *backup.Manifest, err error) {
-	newest := extsort.Sorter{Dir: s.WorkDir, LastOnly: true}
-	defer func() { err = errors.Join(err, newest.Close()) }()
-	for v, err := range c.Versions(0) {
-		if err == nil {
-			err = newest.AddVersion(ctx, &v)
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
 	settings, err := c.Settings()
 	if err != nil {
-		return nil, err
-	}
-	head := &backuppb.ExportResponse{Header: backup.NewHeader(s.Source.Cluster(), c.Revision, settings, nil)}
-	leases := map[int64]bool{0: true}
-	if err := c.Leases(func(l *leasepb.Lease) error {
-		head.Leases, leases[l.ID] = append(head.Leases, &backuppb.Lease{Id: l.ID, Ttl: l.TTL, Remaining: l.RemainingTTL}), true
-		return nil
-	}); err != nil {
 		return nil, err
 	}
 	w, err := backup.CreateIn(ctx, store, o)
@@ -128,25 +107,11 @@ func (s *service) saveSnapshot(ctx context.Context, c *snapfile.Content, store o
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, w.Close()) }()
-	if err := w.Add(head); err != nil {
-		return nil, err
+	begin := func(rev mvcc.Revision) error {
+		return w.Begin(backup.NewHeader(s.Source.Cluster(), rev, settings, nil))
 	}
-	for v, err := range newest.Versions(ctx) {
-		if err != nil {
-			return nil, err
-		}
-		if v.Tombstone() {
-			continue
-		}
-		resp := &backuppb.ExportResponse{Keys: []*backuppb.Key{{
-			Key: bytes.Clone(v.Key), Value: v.Value, CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version, Lease: v.Lease,
-		}}}
-		if !leases[v.Lease] { // etcd keeps a key whose lease record is lost; a TTL of 0 means unknown
-			resp.Leases, leases[v.Lease] = []*backuppb.Lease{{Id: v.Lease}}, true
-		}
-		if err := w.Add(resp); err != nil {
-			return nil, err
-		}
+	if err := c.Export(ctx, s.WorkDir, begin, w); err != nil {
+		return nil, err
 	}
 	return w.Commit()
 }

@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/backup/extsort"
+	"braid/internal/extsort"
 )
 
 // DefaultStateDir returns the first writable directory among those that outlast a reboot. A container may have none,

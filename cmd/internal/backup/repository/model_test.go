@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"braid/cmd/internal/backup"
-	"braid/cmd/internal/backup/backuppb"
 	"braid/cmd/internal/backup/changes"
 	"braid/cmd/internal/backup/objstore"
 	"braid/gateway/auth"
@@ -100,8 +99,10 @@ func (d *driver) full(meanwhile int) error {
 		return err
 	}
 	var m *backup.Manifest
-	err = w.Add(&backuppb.ExportResponse{Header: backup.NewHeader(7, rev, nil, nil),
-		Keys: []*backuppb.Key{{Key: []byte("k"), Value: []byte("secret"), CreateRevision: 1, ModRevision: 1, Version: 1}}})
+	err = w.Begin(backup.NewHeader(7, rev, nil, nil))
+	if err == nil {
+		err = w.Key(&mvcc.Version{Key: []byte("k"), Value: []byte("secret"), Create: 1, Mod: 1, Version: 1})
+	}
 	if err == nil {
 		m, err = w.Commit()
 	}

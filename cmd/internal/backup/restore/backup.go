@@ -13,7 +13,6 @@ import (
 	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/region/regionpb"
 )
 
 // RunBackup is Run for a backup in any store.
@@ -34,7 +33,7 @@ func fromBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*
 		if !b.Whole {
 			res.markPartial(mvcc.Revision(b.Revision))
 		}
-		return res.load(ctx, staging, o, func(w *Writer) error { return writeShare(ctx, b, w, o.Stage(0, keysPercent), res) })
+		return res.load(ctx, staging, o, func(w *writer) error { return writeShare(ctx, b, w, o.Stage(0, keysPercent), res) })
 	})
 }
 
@@ -96,42 +95,11 @@ func checkSettings(settings []pdpb.Setting) ([]pdpb.Setting, error) {
 }
 
 // writeShare writes this member's keys and lease records. It does not open files that have none of its keys.
-func writeShare(ctx context.Context, b *backup.Reader, w *Writer, o Options, res *Result) error {
+func writeShare(ctx context.Context, b *backup.Reader, w *writer, o Options, res *Result) error {
 	local := res.hold()
-	var files []int
-	done, total := int64(0), int64(len(b.Deleted))
-	for i, r := range b.Ranges {
-		first, end := res.rangesOfFile(&b.Manifest, i)
-		if slices.Contains(local[first:end], true) {
-			files, total = append(files, i), total+r.Records
-		}
+	holdsPart := func(file int) bool {
+		first, end := res.rangesOfFile(&b.Manifest, file)
+		return slices.Contains(local[first:end], true)
 	}
-	put := func(v *mvcc.Version) error {
-		if done++; w.bytes == 0 && o.Progress != nil {
-			o.Progress(done, total)
-		}
-		if !local[res.RangeOf(v.Key)] {
-			return nil
-		}
-		res.Versions++
-		return w.putSole(v)
-	}
-	for _, i := range files {
-		if err := b.ReadRange(ctx, i, put); err != nil {
-			return err
-		}
-	}
-	keys, _ := b.Size()
-	for i, key := range b.Deleted {
-		if err := put(&mvcc.Version{Key: key, Mod: mvcc.Revision(b.Revision), Sub: keys + int64(i)}); err != nil {
-			return err
-		}
-	}
-	return b.ReadLeases(ctx, func(id int64, rec regionpb.LeaseRecord) error {
-		if !local[res.RangeOf(regionpb.LeasePlace(id))] {
-			return nil
-		}
-		res.Leases++
-		return w.putLease(id, rec)
-	})
+	return b.Export(ctx, holdsPart, shareWriter{w, res, local}, o.Progress)
 }

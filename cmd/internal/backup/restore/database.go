@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"go.etcd.io/bbolt"
-	"go.etcd.io/etcd/server/v3/lease/leasepb"
 
 	"braid/cmd/internal/backup/snapfile"
 	"braid/gateway/auth"
 	"braid/pd/pdpb"
+	"braid/region/regionpb"
 )
 
 // fromSnapshot restores a snapshot file.
@@ -56,14 +56,14 @@ func readDatabase(ctx context.Context, db *bbolt.DB, staging string, o Options, 
 		if err := res.allowForLoss(o, c.Revision); err != nil {
 			return err
 		}
-		return res.fill(staging, o, func(w *Writer) error { return copyDatabase(ctx, c, w, o, res) })
+		return res.fill(staging, o, func(w *writer) error { return copyDatabase(ctx, c, w, o, res) })
 	})
 }
 
-func copyDatabase(ctx context.Context, c *snapfile.Content, w *Writer, o Options, res *Result) error {
+func copyDatabase(ctx context.Context, c *snapfile.Content, w *writer, o Options, res *Result) error {
 	for v, err := range c.Versions(0) {
 		if err == nil {
-			err = w.Put(&v)
+			err = w.Key(&v)
 		}
 		if err != nil {
 			return err
@@ -78,9 +78,9 @@ func copyDatabase(ctx context.Context, c *snapfile.Content, w *Writer, o Options
 			o.Progress(c.Progress())
 		}
 	}
-	err := c.Leases(func(l *leasepb.Lease) error {
+	err := c.Leases(func(id int64, rec regionpb.LeaseRecord) error {
 		res.Leases++
-		return w.Lease(l.ID, l.TTL, l.RemainingTTL)
+		return w.Lease(id, rec)
 	})
 	if err == nil {
 		res.Settings, err = c.Settings()

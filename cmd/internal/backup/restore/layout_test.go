@@ -28,15 +28,14 @@ const letters = "a b c d e f g h i j"
 
 // lettersBackup has an operator's boundary at c, and one by size at g. Each key has a lease of its own.
 func lettersBackup(t *testing.T) string {
-	resp := &backuppb.ExportResponse{Header: &backuppb.Header{Revision: 2, SplitKeys: keyList("c")}}
-	for i, key := range keyList(letters) {
-		resp.Leases = append(resp.Leases, &backuppb.Lease{Id: int64(i + 1), Ttl: 60})
-		resp.Keys = append(resp.Keys, &backuppb.Key{Key: key, Value: make([]byte, 100), CreateRevision: 2, ModRevision: 2, Version: 1, Lease: int64(i + 1)})
-	}
 	dir := t.TempDir()
 	w, err := backup.Create(dir, backup.Options{RangeBytes: 400})
 	check(t, err)
-	check(t, w.Add(resp))
+	check(t, w.Begin(&backuppb.Header{Revision: 2, SplitKeys: keyList("c")}))
+	for i, key := range keyList(letters) {
+		check(t, w.Key(&mvcc.Version{Key: key, Value: make([]byte, 100), Create: 2, Mod: 2, Version: 1, Lease: int64(i + 1)}))
+		check(t, w.Lease(int64(i+1), regionpb.LeaseRecord{TTL: 60}))
+	}
 	_, err = w.Commit()
 	check(t, err)
 	check(t, w.Close())

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"braid/mvcc"
+	"braid/region/regionpb"
 )
 
 // TestMemory writes leased keys in no order, as a snapshot has them. It runs in a process of its own, for the peak.
@@ -30,14 +31,14 @@ func TestMemory(t *testing.T) {
 	keys, err := strconv.Atoi(os.Getenv(child))
 	check(t, err)
 	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 1<<10)
-	err = new(Result).fill(t.TempDir(), Options{}, func(w *Writer) error {
+	err = new(Result).fill(t.TempDir(), Options{}, func(w *writer) error {
 		for i := range mvcc.Revision(keys) {
 			_, _ = random.Read(value) // never fails
-			if err := w.Put(&mvcc.Version{Key: fmt.Appendf(nil, "/%0128x", random.Uint64()), Value: value, Create: i + 2, Mod: i + 2, Version: 1, Lease: 1}); err != nil {
+			if err := w.Key(&mvcc.Version{Key: fmt.Appendf(nil, "/%0128x", random.Uint64()), Value: value, Create: i + 2, Mod: i + 2, Version: 1, Lease: 1}); err != nil {
 				return err
 			}
 		}
-		return w.Lease(1, 60, 0)
+		return w.Lease(1, regionpb.LeaseRecord{TTL: 60})
 	})
 	check(t, err)
 	status, err := os.ReadFile("/proc/self/status")

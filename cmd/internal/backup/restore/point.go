@@ -9,9 +9,10 @@ import (
 	"iter"
 
 	"braid/cmd/internal/backup"
-	"braid/cmd/internal/backup/extsort"
 	"braid/cmd/internal/backup/repository"
 	"braid/gateway/auth"
+	"braid/internal/export"
+	"braid/internal/extsort"
 	"braid/mvcc"
 	"braid/region/regionpb"
 )
@@ -37,48 +38,57 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 			if err := res.allowForLoss(o, r.Newest()); err != nil {
 				return err
 			}
-			m := &merger{ctx: ctx, o: o.Stage(0, keysPercent), res: res, full: b, local: res.hold(), total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
-				changes: extsort.Sorter{Dir: staging, LastOnly: !o.KeepRevision}, leases: leaseSorter{records: extsort.Sorter{Dir: staging}}}
-			defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
+			local := res.hold()
+			m := newMerger(ctx, b, p, staging, o.Stage(0, keysPercent), res)
+			defer func() { err = errors.Join(err, m.close()) }()
 			if err := m.readLog(r.Changes(ctx, p, o.KeepRevision)); err != nil {
 				return err
 			}
-			settled := p
-			settled.Position = max(m.settled, p.Full.Began)
-			if err := res.chooseUsers(ctx, r, settled, o); err != nil {
+			if err := res.chooseUsers(ctx, r, m.usersAt(p), o); err != nil {
 				return err
 			}
-			return res.load(ctx, staging, o, func(w *Writer) error { return m.write(w, r.After(ctx, p)) })
+			return res.load(ctx, staging, o, func(w *writer) error {
+				found, err := m.export(r.After(ctx, p), &historyWriter{shareWriter: shareWriter{w, res, local}})
+				if len(found) > 0 { // this depends on how far the repository has grown
+					res.distinguish(fmt.Sprint("leases ", found))
+				}
+				return err
+			})
 		})
 	})
 }
 
 // ReadSpan sorts a point's keys within a span into keys, and returns the TTLs of their leases. A TTL of 0 is unknown.
 func ReadSpan(ctx context.Context, r *repository.Reader, p repository.Point, span mvcc.Span, keys *extsort.Sorter, progress func(done, total int64)) (ttls map[int64]int64, err error) {
-	m := &merger{ctx: ctx, o: Options{Progress: progress}, res: &Result{}, span: span, total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
-		changes: extsort.Sorter{Dir: keys.Dir, LastOnly: true}, leases: leaseSorter{records: extsort.Sorter{Dir: keys.Dir}}}
-	defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
-	m.emit = func(v *mvcc.Version) error { return keys.AddVersion(ctx, v) }
-	if m.full, err = r.OpenFull(ctx, p.Full); err != nil {
-		return nil, err
-	}
-	if err := m.readLog(r.Changes(ctx, p, false)); err != nil {
-		return nil, err
-	}
-	if err := m.writeKeys(); err != nil {
-		return nil, err
-	}
-	later, err := m.leases.findLater(ctx, r.After(ctx, p))
+	b, err := r.OpenFull(ctx, p.Full)
 	if err != nil {
 		return nil, err
 	}
-	ttls = map[int64]int64{}
-	return ttls, m.leases.each(ctx, m.res.RangeOf, func(id int64, rec regionpb.LeaseRecord) error {
-		if len(rec.Spans) > 0 {
-			ttls[id] = cmp.Or(rec.TTL, later[id])
-		}
-		return nil
-	})
+	m := newMerger(ctx, b, p, keys.Dir, Options{Progress: progress}, &Result{})
+	defer func() { err = errors.Join(err, m.close()) }()
+	m.span = span
+	if err := m.readLog(r.Changes(ctx, p, false)); err != nil {
+		return nil, err
+	}
+	to := spanReceiver{ctx, keys, map[int64]int64{}}
+	_, err = m.export(r.After(ctx, p), to)
+	return to.ttls, err
+}
+
+// spanReceiver collects the result of ReadSpan.
+type spanReceiver struct {
+	ctx  context.Context
+	keys *extsort.Sorter
+	ttls map[int64]int64
+}
+
+func (s spanReceiver) Key(v *mvcc.Version) error { return s.keys.AddVersion(s.ctx, v) }
+
+func (s spanReceiver) Lease(id int64, rec regionpb.LeaseRecord) error {
+	if len(rec.Spans) > 0 {
+		s.ttls[id] = rec.TTL
+	}
+	return nil
 }
 
 // chooseUsers replaces the last users before a point if they may have changed by then (J12).
@@ -121,11 +131,9 @@ type merger struct {
 	o           Options
 	res         *Result
 	full        *backup.Reader
-	local       []bool
 	done, total int64
-	span        mvcc.Span                 // limits the keys
-	wants       func(mvcc.Span) bool      // if set, selects the files of the backup that are read
-	emit        func(*mvcc.Version) error // if set, receives the keys in place of w
+	span        mvcc.Span            // limits the keys
+	wants       func(mvcc.Span) bool // if set, selects the files of the backup that are read
 
 	changes extsort.Sorter
 	leases  leaseSorter
@@ -133,13 +141,28 @@ type merger struct {
 	// doubt about them. Users that were confirmed after it are those of the point's keys.
 	settled repository.Position
 
-	w *Writer
 	// key and lease are those of the last version.
 	key   []byte
 	lease int64
 }
 
-func (m *merger) holds(key []byte) bool { return m.local[m.res.RangeOf(key)] }
+// newMerger returns a merger that sorts in scratch, and must be closed. It reports the log's users in res, and takes the
+// ranges for the spans of leases from it.
+func newMerger(ctx context.Context, full *backup.Reader, p repository.Point, scratch string, o Options, res *Result) *merger {
+	return &merger{
+		ctx: ctx, o: o, res: res, full: full, total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
+		changes: extsort.Sorter{Dir: scratch, LastOnly: !o.KeepRevision},
+		leases:  leaseSorter{records: extsort.Sorter{Dir: scratch}},
+	}
+}
+
+func (m *merger) close() error { return errors.Join(m.changes.Close(), m.leases.records.Close()) }
+
+// usersAt returns the point at which to look up the users of p, after readLog.
+func (m *merger) usersAt(p repository.Point) repository.Point {
+	p.Position = max(m.settled, p.Full.Began)
+	return p
+}
 
 func (m *merger) step() {
 	if m.done++; m.done%1024 == 0 && m.o.Progress != nil {
@@ -185,30 +208,23 @@ func (m *merger) readLog(log iter.Seq2[*repository.Record, error]) error {
 	return nil
 }
 
-// write fills the state. later is the log after the point.
-func (m *merger) write(w *Writer, later iter.Seq2[*repository.Record, error]) error {
-	m.w = w
-	if err := m.writeKeys(); err != nil {
-		return err
+// export sends the point after readLog; with Options.KeepRevision, each key's history precedes its newest version. later
+// is the log after the point. export returns the TTLs that it found only there.
+func (m *merger) export(later iter.Seq2[*repository.Record, error], to export.Receiver) (found map[int64]int64, err error) {
+	if err := m.sendKeys(to); err != nil {
+		return nil, err
 	}
-	ttls, err := m.leases.findLater(m.ctx, later)
+	found, err = m.leases.findLater(m.ctx, later)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if len(ttls) > 0 { // this depends on how far the repository has grown
-		m.res.distinguish(fmt.Sprint("leases ", ttls))
-	}
-	return m.leases.each(m.ctx, m.res.RangeOf, func(id int64, rec regionpb.LeaseRecord) error {
-		if !m.holds(regionpb.LeasePlace(id)) {
-			return nil
-		}
-		m.res.Leases++
-		rec.TTL = cmp.Or(rec.TTL, ttls[id])
-		return w.putLease(id, rec)
+	return found, m.leases.each(m.ctx, m.res.RangeOf, func(id int64, rec regionpb.LeaseRecord) error {
+		rec.TTL = cmp.Or(rec.TTL, found[id])
+		return to.Lease(id, rec)
 	})
 }
 
-func (m *merger) writeKeys() error {
+func (m *merger) sendKeys(to export.Receiver) error {
 	next, stop := iter.Pull2(m.changes.Versions(m.ctx))
 	defer stop()
 	change, err, more := next()
@@ -218,7 +234,7 @@ func (m *merger) writeKeys() error {
 			if change.Tombstone() && !m.o.KeepRevision {
 				continue
 			}
-			if err := m.put(change); err != nil {
+			if err := m.put(change, to); err != nil {
 				return err
 			}
 		}
@@ -234,7 +250,7 @@ func (m *merger) writeKeys() error {
 			if changed && (!m.o.KeepRevision || v.Mod == change.Mod) || !m.span.Contains(v.Key) {
 				return nil
 			}
-			return m.put(v)
+			return m.put(v, to)
 		}); err != nil {
 			return err
 		}
@@ -258,28 +274,15 @@ func (m *merger) readRange(i int, visit func(*mvcc.Version) error) error {
 }
 
 // put takes the versions by key, and oldest first.
-func (m *merger) put(v *mvcc.Version) error {
+func (m *merger) put(v *mvcc.Version, to export.Receiver) error {
 	if !bytes.Equal(v.Key, m.key) {
 		if err := m.finishKey(); err != nil {
 			return err
 		}
-		m.key, m.lease = append(m.key[:0], v.Key...), 0
+		m.key = append(m.key[:0], v.Key...)
 	}
-	before := m.lease
 	m.lease = v.Lease
-	if m.emit != nil {
-		return m.emit(v)
-	}
-	if !m.holds(v.Key) {
-		return nil
-	}
-	if before != 0 && before != v.Lease {
-		if err := m.w.batch.Detach(before, v.Key); err != nil {
-			return err
-		}
-	}
-	m.res.Versions++
-	return m.w.putSole(v)
+	return to.Key(v)
 }
 
 func (m *merger) finishKey() error {

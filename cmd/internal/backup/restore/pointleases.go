@@ -8,8 +8,8 @@ import (
 	"iter"
 	"time"
 
-	"braid/cmd/internal/backup/extsort"
 	"braid/cmd/internal/backup/repository"
+	"braid/internal/extsort"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"

@@ -11,6 +11,7 @@ import (
 	"braid/cmd/internal/backup/backuppb"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/internal/raftid"
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 )
@@ -25,20 +26,24 @@ func foundersOf(n int) (founders []pdpb.Store) {
 // Dealt by count, the last ranges would all go to the first members.
 func TestSharesFollowTheBytes(t *testing.T) {
 	const small, large, largeKeys = 8, 4, 10
-	resp := &backuppb.ExportResponse{Header: &backuppb.Header{Revision: 2}}
+	header := &backuppb.Header{Revision: 2}
+	var versions []*mvcc.Version
 	for i := range small + large {
 		start := fmt.Sprintf("%02d", i)
 		if i > 0 {
-			resp.Header.SplitKeys = append(resp.Header.SplitKeys, []byte(start))
+			header.SplitKeys = append(header.SplitKeys, []byte(start))
 		}
 		for k := 0; i >= small && k < largeKeys; k++ {
-			resp.Keys = append(resp.Keys, &backuppb.Key{Key: fmt.Append(nil, start, k), Value: []byte(rand.Text()), CreateRevision: 2, ModRevision: 2, Version: 1})
+			versions = append(versions, &mvcc.Version{Key: fmt.Append(nil, start, k), Value: []byte(rand.Text()), Create: 2, Mod: 2, Version: 1})
 		}
 	}
 	source := t.TempDir()
 	w, err := backup.Create(source, backup.Options{})
 	check(t, err)
-	check(t, w.Add(resp))
+	check(t, w.Begin(header))
+	for _, v := range versions {
+		check(t, w.Key(v))
+	}
 	_, err = w.Commit()
 	check(t, err)
 	check(t, w.Close())

@@ -15,7 +15,7 @@ func Standby(dir string, settings []pdpb.Setting, log *zap.Logger) error {
 	}
 	_, err := install(dir, Options{Logger: log}, func(staging string, res *Result) error {
 		res.ID, res.Revision, res.Floor, res.Settings = datadir.StandbyID, 1, -1, settings
-		return res.fill(staging, Options{Logger: log}, func(*Writer) error { return nil })
+		return res.fill(staging, Options{Logger: log}, func(*writer) error { return nil })
 	})
 	return err
 }

@@ -1,83 +1,58 @@
 package restore
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"iter"
-	"slices"
 
 	"braid/cmd/internal/backup"
-	"braid/cmd/internal/backup/extsort"
 	"braid/cmd/internal/backup/repository"
+	"braid/internal/export"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 )
 
-// Receiver takes the state of a backup or a point, without its history. The calls come in the order of the methods.
-type Receiver interface {
-	// Overlaps reports whether a span may have keys that the receiver wants. It may be called at any time.
-	Overlaps(span mvcc.Span) bool
-	// Deletions takes some of the keys that the state's revision deleted. It is called, perhaps without keys, only if all
-	// of them are known.
-	Deletions(keys [][]byte) error
-	// Key takes the live keys in order. v is valid during the call.
-	Key(v *mvcc.Version) error
-	// Lease takes times in seconds.
-	Lease(id, ttl, remaining int64) error
-}
-
-// State is what a Receiver is not sent.
+// State describes an export of a backup or a point.
 type State struct {
 	Settings []pdpb.Setting // users and roles
+	// Whole says that all keys that the revision deleted were sent as tombstones.
+	Whole    bool
 	Warnings []string
 }
 
-// SendBackup sends the state of a backup. It uses only the Progress of the options.
-func SendBackup(ctx context.Context, b *backup.Reader, to Receiver, o Options) (State, error) {
+// SendBackup exports a backup, and skips the files whose spans are not wanted. It uses only the Progress of the options.
+func SendBackup(ctx context.Context, b *backup.Reader, wants func(mvcc.Span) bool, to export.Receiver, o Options) (State, error) {
 	res := &Result{}
 	if err := res.readUsers(ctx, b); err != nil {
 		return State{}, err
 	}
-	if b.Whole {
-		if err := to.Deletions(b.Deleted); err != nil {
-			return State{}, err
-		}
-	}
-	m := &merger{ctx: ctx, o: o, full: b, wants: to.Overlaps}
-	m.total, _ = b.Size()
-	for i := range b.Ranges {
-		if err := m.readRange(i, to.Key); err != nil {
-			return State{}, err
-		}
-	}
-	leases := leaseSender{to: to}
-	if err := b.ReadLeases(ctx, leases.send); err != nil {
+	completed := &ttlCompleter{Receiver: to}
+	if err := b.Export(ctx, func(file int) bool { return wants(b.Span(file)) }, completed, o.Progress); err != nil {
 		return State{}, err
 	}
-	leases.unknown.report(res)
-	return State{res.Settings, res.Warnings}, nil
+	completed.unknown.report(res)
+	return State{res.Settings, b.Whole, res.Warnings}, nil
 }
 
-// SendPoint sends the state of a point. It sorts in scratch, and uses only Progress and AcceptUnknownUsers of the options.
-func SendPoint(ctx context.Context, r *repository.Reader, p repository.Point, scratch string, to Receiver, o Options) (_ State, err error) {
-	res := &Result{}
-	m := &merger{ctx: ctx, o: Options{Progress: o.Progress}, res: res, wants: to.Overlaps, emit: to.Key, total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
-		changes: extsort.Sorter{Dir: scratch, LastOnly: true}, leases: leaseSorter{records: extsort.Sorter{Dir: scratch}}}
-	defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
-	m.full, err = r.OpenFull(ctx, p.Full)
+// SendPoint is SendBackup for a point. It sorts in scratch, and also uses Options.AcceptUnknownUsers.
+func SendPoint(ctx context.Context, r *repository.Reader, p repository.Point, scratch string, wants func(mvcc.Span) bool, to export.Receiver, o Options) (_ State, err error) {
+	b, err := r.OpenFull(ctx, p.Full)
 	if err != nil {
 		return State{}, err
 	}
-	if err := res.readUsers(ctx, m.full); err != nil {
+	res := &Result{}
+	if err := res.readUsers(ctx, b); err != nil {
 		return State{}, err
 	}
-	log := r.Changes(ctx, p, false)
+	m := newMerger(ctx, b, p, scratch, Options{Progress: o.Progress}, res)
+	defer func() { err = errors.Join(err, m.close()) }()
+	m.wants = wants
+	log, whole := r.Changes(ctx, p, false), true
 	if p.Revision > p.Full.Revision {
-		log, err = sendingDeletions(log, p.Revision, to), to.Deletions(nil)
-	} else if m.full.Whole {
-		err = to.Deletions(m.full.Deleted)
+		log = sendingDeletions(log, p.Revision, to)
+	} else {
+		whole, err = b.Whole, b.ReadDeletions(to.Key)
 	}
 	if err != nil {
 		return State{}, err
@@ -85,35 +60,23 @@ func SendPoint(ctx context.Context, r *repository.Reader, p repository.Point, sc
 	if err := m.readLog(log); err != nil {
 		return State{}, err
 	}
-	settled := p
-	settled.Position = max(m.settled, p.Full.Began)
-	if err := res.chooseUsers(ctx, r, settled, o); err != nil {
+	if err := res.chooseUsers(ctx, r, m.usersAt(p), o); err != nil {
 		return State{}, err
 	}
-	if err := m.writeKeys(); err != nil {
+	completed := &ttlCompleter{Receiver: to}
+	if _, err := m.export(r.After(ctx, p), completed); err != nil {
 		return State{}, err
 	}
-	later, err := m.leases.findLater(ctx, r.After(ctx, p))
-	if err != nil {
-		return State{}, err
-	}
-	leases := leaseSender{to: to}
-	if err := m.leases.each(ctx, res.RangeOf, func(id int64, rec regionpb.LeaseRecord) error {
-		rec.TTL = cmp.Or(rec.TTL, later[id])
-		return leases.send(id, rec)
-	}); err != nil {
-		return State{}, err
-	}
-	leases.unknown.report(res)
-	return State{res.Settings, res.Warnings}, nil
+	completed.unknown.report(res)
+	return State{res.Settings, whole, res.Warnings}, nil
 }
 
-// sendingDeletions passes a log on, and sends the deletions of one revision.
-func sendingDeletions(log iter.Seq2[*repository.Record, error], rev mvcc.Revision, to Receiver) iter.Seq2[*repository.Record, error] {
+// sendingDeletions passes a log on, and sends the tombstones of one revision.
+func sendingDeletions(log iter.Seq2[*repository.Record, error], rev mvcc.Revision, to export.Receiver) iter.Seq2[*repository.Record, error] {
 	return func(yield func(*repository.Record, error) bool) {
 		for r, err := range log {
 			if err == nil && r.Kind == repository.KindVersion && r.Version.Mod == rev && r.Version.Tombstone() {
-				err = to.Deletions([][]byte{slices.Clone(r.Version.Key)})
+				err = to.Key(&r.Version)
 			}
 			if !yield(r, err) {
 				return
@@ -122,12 +85,13 @@ func sendingDeletions(log iter.Seq2[*repository.Record, error], rev mvcc.Revisio
 	}
 }
 
-type leaseSender struct {
-	to      Receiver
+// ttlCompleter replaces unknown TTLs on their way to a receiver.
+type ttlCompleter struct {
+	export.Receiver
 	unknown unknownLeases
 }
 
-func (s *leaseSender) send(id int64, rec regionpb.LeaseRecord) error {
-	s.unknown.complete(id, &rec)
-	return s.to.Lease(id, rec.TTL, rec.Remaining)
+func (c *ttlCompleter) Lease(id int64, rec regionpb.LeaseRecord) error {
+	c.unknown.complete(id, &rec)
+	return c.Receiver.Lease(id, rec)
 }

@@ -12,6 +12,7 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/disk/diskspace"
+	"braid/internal/export"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/region/regionpb"
@@ -61,8 +62,8 @@ func (u *unknownLeases) report(res *Result) {
 	}
 }
 
-// Writer fills the state of a new cluster: first all versions, then the leases.
-type Writer struct {
+// writer is an export.Receiver that fills the state of a new cluster. The leases must come after all keys.
+type writer struct {
 	id  uint64 // of the restore
 	eng mvcc.Store
 	// newBatch is that of eng, or of a load.
@@ -76,21 +77,22 @@ type Writer struct {
 	retire bool
 }
 
-func newWriter(id uint64, store mvcc.Store, newBatch func() mvcc.Batch) *Writer {
-	return &Writer{id: id, eng: store, newBatch: newBatch, batch: newBatch()}
+func newWriter(id uint64, store mvcc.Store, newBatch func() mvcc.Batch) *writer {
+	return &writer{id: id, eng: store, newBatch: newBatch, batch: newBatch()}
 }
 
-// Write durably creates the parts of a restored data directory in the empty directory dir.
-func Write(dir string, r *datadir.Restored, fill func(*Writer) error) error {
+// Write durably creates the parts of a restored data directory in the empty directory dir. send must send the leases
+// after all keys.
+func Write(dir string, r *datadir.Restored, send func(export.Receiver) error) error {
 	res := Result{Restored: *r}
-	if err := res.fill(dir, Options{}, fill); err != nil {
+	if err := res.fill(dir, Options{}, func(w *writer) error { return send(w) }); err != nil {
 		return err
 	}
 	return datadir.WriteRestored(dir, r)
 }
 
 // fill writes the state engine into staging.
-func (res *Result) fill(staging string, o Options, fill func(*Writer) error) error {
+func (res *Result) fill(staging string, o Options, fill func(*writer) error) error {
 	return res.createEngine(staging, o, func(eng *engine.Engine) error {
 		return res.runWriter(newWriter(res.ID, eng, eng.NewBatch), fill)
 	})
@@ -100,7 +102,7 @@ func (res *Result) fill(staging string, o Options, fill func(*Writer) error) err
 const keysPercent = 75
 
 // load is fill for versions that come in key order. It reports the progress from keysPercent on.
-func (res *Result) load(ctx context.Context, staging string, o Options, fill func(*Writer) error) error {
+func (res *Result) load(ctx context.Context, staging string, o Options, fill func(*writer) error) error {
 	return res.createEngine(staging, o, func(eng *engine.Engine) (err error) {
 		load, err := eng.NewLoad()
 		if err != nil {
@@ -126,7 +128,7 @@ func (o Options) Stage(from, to int64) Options {
 }
 
 // runWriter commits what fill writes, and closes w.
-func (res *Result) runWriter(w *Writer, fill func(*Writer) error) (err error) {
+func (res *Result) runWriter(w *writer, fill func(*writer) error) (err error) {
 	defer func() { err = errors.Join(err, w.batch.Close()) }()
 	w.retire = res.LeasesRetired
 	if err := fill(w); err != nil {
@@ -158,8 +160,8 @@ func (res *Result) createEngine(staging string, o Options, fill func(*engine.Eng
 	return nil
 }
 
-// Put adds a version. The versions of one key must come oldest first.
-func (w *Writer) Put(v *mvcc.Version) error {
+// Key adds a version. It also takes history, in any order of keys, if the versions of each key come oldest first.
+func (w *writer) Key(v *mvcc.Version) error {
 	if err := w.batch.Put(v); err != nil {
 		return fmt.Errorf("revision %d: %w", v.Mod, err)
 	}
@@ -176,7 +178,7 @@ func (w *Writer) Put(v *mvcc.Version) error {
 }
 
 // detach takes a key from the lease of its previous version, unless v keeps it.
-func (w *Writer) detach(v *mvcc.Version) error {
+func (w *writer) detach(v *mvcc.Version) error {
 	old, inBatch := w.recent[string(v.Key)]
 	if !inBatch && v.Version != 1 {
 		head, _, err := w.eng.Head(v.Key, mvcc.Latest)
@@ -191,8 +193,8 @@ func (w *Writer) detach(v *mvcc.Version) error {
 	return w.batch.Detach(old, v.Key)
 }
 
-// Lease records a lease with the spans of its keys (L1). Times are in seconds.
-func (w *Writer) Lease(id, ttl, remaining int64) error {
+// Lease records a lease with the spans of its keys (L1), which it looks up.
+func (w *writer) Lease(id int64, rec regionpb.LeaseRecord) error {
 	if len(w.recent) > 0 {
 		if err := w.commit(); err != nil {
 			return err
@@ -207,23 +209,62 @@ func (w *Writer) Lease(id, ttl, remaining int64) error {
 	}); err != nil {
 		return err
 	}
-	rec := regionpb.LeaseRecord{TTL: ttl, Remaining: remaining}
+	rec.Spans = nil
 	for _, s := range spans {
 		rec.AddSpan(s)
 	}
 	return w.putLease(id, rec)
 }
 
-// putSole adds the only version of a key. Unlike Put, it looks for no earlier one. Its lease needs putLease.
-func (w *Writer) putSole(v *mvcc.Version) error {
-	if err := w.batch.Put(v); err != nil {
+// shareWriter is an export.Receiver that writes the keys and lease records of this member's ranges. Unlike writer it
+// reads nothing back, so each key has one version, and the leases must come with their spans.
+type shareWriter struct {
+	w     *writer
+	res   *Result
+	local []bool // by range
+}
+
+func (s shareWriter) holds(key []byte) bool { return s.local[s.res.RangeOf(key)] }
+
+func (s shareWriter) Key(v *mvcc.Version) error {
+	if !s.holds(v.Key) {
+		return nil
+	}
+	if err := s.w.batch.Put(v); err != nil {
 		return err
 	}
-	return w.added(len(v.Key) + len(v.Value))
+	s.res.Versions++
+	return s.w.added(len(v.Key) + len(v.Value))
+}
+
+func (s shareWriter) Lease(id int64, rec regionpb.LeaseRecord) error {
+	if !s.holds(regionpb.LeasePlace(id)) {
+		return nil
+	}
+	s.res.Leases++
+	return s.w.putLease(id, rec)
+}
+
+// historyWriter is a shareWriter that also takes the older versions of a key, if they directly precede its newest.
+type historyWriter struct {
+	shareWriter
+	// key and lease are those of the last version.
+	key   []byte
+	lease int64
+}
+
+func (h *historyWriter) Key(v *mvcc.Version) error {
+	if h.lease != 0 && h.lease != v.Lease && bytes.Equal(h.key, v.Key) && h.holds(v.Key) {
+		if err := h.w.batch.Detach(h.lease, v.Key); err != nil {
+			return err
+		}
+	}
+	h.key, h.lease = append(h.key[:0], v.Key...), v.Lease
+	return h.shareWriter.Key(v)
 }
 
 // putLease takes a TTL of 0 as unknown.
-func (w *Writer) putLease(id int64, rec regionpb.LeaseRecord) error {
+func (w *writer) putLease(id int64, rec regionpb.LeaseRecord) error {
 	w.unknown.complete(id, &rec)
 	if w.retire {
 		rec.Retire()
@@ -237,14 +278,14 @@ func (w *Writer) putLease(id int64, rec regionpb.LeaseRecord) error {
 }
 
 // added commits the batch when it is full.
-func (w *Writer) added(size int) error {
+func (w *writer) added(size int) error {
 	if w.bytes += size + 64; w.bytes < batchBytes {
 		return nil
 	}
 	return w.commit()
 }
 
-func (w *Writer) commit() error {
+func (w *writer) commit() error {
 	err := errors.Join(w.batch.Commit(), w.batch.Close())
 	w.batch, w.bytes = w.newBatch(), 0
 	clear(w.recent)

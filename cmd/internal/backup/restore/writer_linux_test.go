@@ -19,12 +19,12 @@ func TestRestoredFilesSuitTheDisk(t *testing.T) {
 		disk := t.TempDir()
 		ns.Tmpfs(disk, capacity)
 		dir := filepath.Join(disk, datadir.StateDir)
-		err := new(Result).fill(disk, Options{}, func(w *Writer) error {
+		err := new(Result).fill(disk, Options{}, func(w *writer) error {
 			random := rand.NewChaCha8([32]byte{})
 			for rev := mvcc.Revision(2); rev < 4000; rev++ {
 				v := mvcc.Version{Key: fmt.Appendf(nil, "key%d", rev), Mod: rev, Create: rev, Version: 1, Value: make([]byte, 1000)}
 				_, _ = random.Read(v.Value) // cannot fail
-				if err := w.Put(&v); err != nil {
+				if err := w.Key(&v); err != nil {
 					return err
 				}
 			}

@@ -14,7 +14,7 @@ import (
 func TestWriterDetachesAcrossBatches(t *testing.T) {
 	for _, size := range []int{0, batchBytes} {
 		dir := t.TempDir()
-		err := new(Result).fill(dir, Options{}, func(w *Writer) error {
+		err := new(Result).fill(dir, Options{}, func(w *writer) error {
 			for i, v := range []mvcc.Version{
 				{Key: []byte("a"), Version: 1, Lease: 1}, {Key: []byte("b"), Version: 1, Lease: 1}, {Key: []byte("c"), Version: 1, Lease: 1},
 				{Key: []byte("a"), Version: 2, Lease: 2}, {Key: []byte("b")}, {Key: []byte("c"), Version: 2}, {Key: []byte("c"), Version: 3, Lease: 1},
@@ -22,7 +22,7 @@ func TestWriterDetachesAcrossBatches(t *testing.T) {
 				if v.Mod = mvcc.Revision(i + 2); v.Version > 0 {
 					v.Create, v.Value = 2, make([]byte, size)
 				}
-				check(t, w.Put(&v))
+				check(t, w.Key(&v))
 			}
 			return nil
 		})

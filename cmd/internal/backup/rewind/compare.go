@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
 
-	"braid/cmd/internal/backup/extsort"
+	"braid/internal/extsort"
 )
 
 type verb string

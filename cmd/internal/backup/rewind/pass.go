@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/backup/changes"
-	"braid/cmd/internal/backup/extsort"
 	"braid/cmd/internal/base/endpoint"
 	"braid/cmd/internal/base/task"
+	"braid/internal/extsort"
 	"braid/mvcc"
 )
 

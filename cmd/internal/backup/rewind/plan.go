@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"braid/cmd/internal/backup/extsort"
+	"braid/internal/extsort"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )

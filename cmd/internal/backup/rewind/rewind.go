@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/backup/changes"
-	"braid/cmd/internal/backup/extsort"
 	"braid/cmd/internal/backup/repository"
 	"braid/cmd/internal/backup/restore"
+	"braid/internal/extsort"
 	"braid/mvcc"
 )
 

@@ -17,6 +17,7 @@ import (
 	"braid/gateway/dbfile"
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/region/regionpb"
 )
 
 // SettingBuckets hold users, roles and alarms.
@@ -132,7 +133,7 @@ func version(key, value []byte) (v mvcc.Version, err error) {
 }
 
 // Leases visits the leases.
-func (c *Content) Leases(visit func(*leasepb.Lease) error) error {
+func (c *Content) Leases(visit func(id int64, rec regionpb.LeaseRecord) error) error {
 	bucket := c.tx.Bucket([]byte("lease"))
 	if bucket == nil {
 		return nil
@@ -142,7 +143,7 @@ func (c *Content) Leases(visit func(*leasepb.Lease) error) error {
 		if err := proto.Unmarshal(value, l); err != nil {
 			return fmt.Errorf("the file is damaged: a lease: %w", err)
 		}
-		return visit(l)
+		return visit(l.ID, regionpb.LeaseRecord{TTL: l.TTL, Remaining: l.RemainingTTL})
 	})
 }
 

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"braid/cmd/internal/backup/extsort"
 	"braid/cmd/internal/base/task"
+	"braid/internal/extsort"
 )
 
 // ReserveBytes stay free on the disk, for those who cannot wait.

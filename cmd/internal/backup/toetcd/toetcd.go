@@ -14,18 +14,18 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/dustin/go-humanize"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/cmd/internal/backup"
 	"braid/cmd/internal/backup/repository"
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/gateway/dbfile"
+	"braid/internal/export"
 	"braid/mvcc"
 	"braid/raftstore/wal"
+	"braid/region/regionpb"
 )
 
 const (
@@ -60,15 +60,15 @@ func (r *Result) Print(out io.Writer) {
 
 // FromBackup writes the state of a backup. Of read it uses Progress.
 func FromBackup(ctx context.Context, b *backup.Reader, o *Options, read restore.Options) (*Result, error) {
-	return write(ctx, mvcc.Revision(b.Revision), o, read, func(_ string, to restore.Receiver, read restore.Options) (restore.State, error) {
-		return restore.SendBackup(ctx, b, to, read)
+	return write(ctx, mvcc.Revision(b.Revision), o, read, func(_ string, to export.Receiver, read restore.Options) (restore.State, error) {
+		return restore.SendBackup(ctx, b, o.keys.overlaps, to, read)
 	})
 }
 
 // FromPoint writes the state of a point. Of read it uses Progress and AcceptUnknownUsers.
 func FromPoint(ctx context.Context, r *repository.Reader, p repository.Point, o *Options, read restore.Options) (*Result, error) {
-	res, err := write(ctx, p.Revision, o, read, func(scratch string, to restore.Receiver, read restore.Options) (restore.State, error) {
-		return restore.SendPoint(ctx, r, p, scratch, to, read)
+	res, err := write(ctx, p.Revision, o, read, func(scratch string, to export.Receiver, read restore.Options) (restore.State, error) {
+		return restore.SendPoint(ctx, r, p, scratch, o.keys.overlaps, to, read)
 	})
 	if newest := r.Newest(); err == nil && newest > p.Revision {
 		res.warn("clients may have seen revision %d or later, so etcdutl needs --mark-compacted and a --bump-revision above %d", newest, newest-p.Revision)
@@ -81,7 +81,7 @@ func (r *Result) warn(format string, args ...any) {
 }
 
 // source sends a state. It may use the folder scratch.
-type source func(scratch string, to restore.Receiver, read restore.Options) (restore.State, error)
+type source func(scratch string, to export.Receiver, read restore.Options) (restore.State, error)
 
 func write(ctx context.Context, rev mvcc.Revision, o *Options, read restore.Options, send source) (_ *Result, err error) {
 	scratch, release, err := lockScratch(o.File)
@@ -89,7 +89,7 @@ func write(ctx context.Context, rev mvcc.Revision, o *Options, read restore.Opti
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, release()) }()
-	db, err := dbfile.New(scratch, nil)
+	db, err := dbfile.New(ctx, scratch, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -105,14 +105,14 @@ func write(ctx context.Context, rev mvcc.Revision, o *Options, read restore.Opti
 	}
 	db.Progress = read.Stage(readPercent, writtenPercent).Progress
 	// The file names no version, because an older etcd would exit on it.
-	if err := db.Finish(ctx, dbfile.Meta{Auth: state.Settings}); err != nil {
+	if err := db.Finish(dbfile.Meta{Auth: state.Settings, Whole: state.Whole}); err != nil {
 		return nil, err
 	}
 	if err := save(ctx, db, scratch, o.File, read.Stage(writtenPercent, 100).Progress); err != nil {
 		return nil, err
 	}
 	res.Bytes, res.Warnings = db.Size(), state.Warnings
-	if !to.whole && rev > 1 {
+	if !state.Whole && rev > 1 {
 		res.warn("the source lacks the deletions of revision %d, so a watch from that revision would miss them; pass --bump-revision and --mark-compacted to etcdutl", rev)
 	}
 	for _, flag := range o.keys.unmatched() {
@@ -205,33 +205,29 @@ func (m *meter) Write(b []byte) (int, error) {
 	return len(b), m.ctx.Err()
 }
 
-// receiver implements restore.Receiver. It keeps all leases: one without keys may belong to any client, and expires by itself.
+// receiver passes the selected keys to the database. It keeps all leases: one without keys may belong to any client, and
+// expires by itself.
 type receiver struct {
-	db    *dbfile.Writer
-	keys  *selection
-	res   *Result
-	whole bool // the deletions of the revision are known
-}
-
-func (r *receiver) Overlaps(span mvcc.Span) bool { return r.keys.overlaps(span) }
-
-func (r *receiver) Deletions(keys [][]byte) error {
-	r.whole = true
-	return r.db.Deletions(slices.DeleteFunc(slices.Clone(keys), func(key []byte) bool { return !r.keys.contains(key) }))
+	db   *dbfile.Writer
+	keys *selection
+	res  *Result
 }
 
 func (r *receiver) Key(v *mvcc.Version) error {
-	r.keys.observe(v.Key)
+	live := !v.Tombstone()
+	if live {
+		r.keys.observe(v.Key)
+	}
 	if !r.keys.contains(v.Key) {
 		return nil
 	}
-	r.res.Keys++
-	return r.db.Keys([]*mvccpb.KeyValue{{
-		Key: v.Key, Value: v.Value, CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version, Lease: v.Lease,
-	}})
+	if live {
+		r.res.Keys++
+	}
+	return r.db.Key(v)
 }
 
-func (r *receiver) Lease(id, ttl, remaining int64) error {
+func (r *receiver) Lease(id int64, rec regionpb.LeaseRecord) error {
 	r.res.Leases++
-	return r.db.Lease(id, ttl, remaining)
+	return r.db.Lease(id, rec)
 }

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -27,6 +26,8 @@ import (
 	"braid/pd/pdpb"
 	"braid/region/host"
 	"braid/region/pin"
+	"braid/region/regionpb"
+	"braid/router"
 )
 
 // pausedExport calls meanwhile after the export has chosen its revision and before it reads a key.
@@ -44,14 +45,12 @@ func (e *pausedExport) Begin(mvcc.Revision) error {
 	return nil
 }
 
-func (e *pausedExport) Keys(page []*mvccpb.KeyValue) error {
-	e.kvs = append(e.kvs, page...)
+func (e *pausedExport) Key(v *mvcc.Version) error {
+	e.kvs = append(e.kvs, &mvccpb.KeyValue{Key: v.Key, Value: v.Value, CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version, Lease: v.Lease})
 	return nil
 }
 
-func (e *pausedExport) Lease(_, _, _ int64) error   { return nil }
-func (e *pausedExport) EndedLease(_, _ int64) error { return nil }
-func (e *pausedExport) PageTimeout() time.Duration  { return patience }
+func (e *pausedExport) Lease(int64, regionpb.LeaseRecord) error { return nil }
 
 func (n *testNode) awaitCollected(rev int64) {
 	n.t.Helper()
@@ -108,7 +107,7 @@ func TestExportSurvivesCompaction(t *testing.T) {
 		holder.moveReplica("z", other, holder)
 		c.restart(other)
 	}}
-	if err := holder.n.router.Export(within(t), export); err != nil || fmt.Sprint(export.kvs) != want {
+	if err := holder.n.router.Export(within(t), export, router.ExportOptions{PageTimeout: patience, Begin: export.Begin}); err != nil || fmt.Sprint(export.kvs) != want {
 		t.Fatalf("exported %v, %v; want %v", export.kvs, err, want)
 	}
 	for _, n := range c.nodes {

@@ -6,8 +6,8 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/recovery"
 	"braid/cmd/internal/server/member/peering"
+	"braid/internal/export"
 	"braid/internal/raftid"
-	"braid/router"
 )
 
 // recoverDataDir completes an interrupted recovery and applies --force-new-cluster. The directory is
@@ -28,8 +28,8 @@ func (n *Node) recoverDataDir(ctx context.Context) error {
 }
 
 // exportLocal serves snapshots without a quorum.
-func (n *Node) exportLocal(ctx context.Context, to router.Receiver) (int64, error) {
-	rev, err := localState(n).Export(ctx, to)
+func (n *Node) exportLocal(ctx context.Context, begin export.Begin, to export.Receiver) (int64, error) {
+	rev, err := localState(n).Export(ctx, begin, to)
 	return int64(rev), err
 }
 

@@ -9,7 +9,6 @@ import (
 	"iter"
 	"slices"
 
-	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/backup/changes"
@@ -17,6 +16,7 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/standbypb"
 	"braid/mvcc"
+	"braid/region/regionpb"
 )
 
 // load imports a snapshot of the source, and returns the stream that continues it.
@@ -79,8 +79,8 @@ func (f *follower) loadSettings(ctx context.Context, c *snapfile.Content) error 
 		return err
 	}
 	leases := changes.Leases{TTL: map[int64]int64{}, Retired: map[int64]bool{}}
-	if err := c.Leases(func(l *leasepb.Lease) error {
-		leases.TTL[l.ID], leases.Retired[l.ID] = cmp.Or(l.TTL, unlisted), l.RemainingTTL < 0
+	if err := c.Leases(func(id int64, rec regionpb.LeaseRecord) error {
+		leases.TTL[id], leases.Retired[id] = cmp.Or(rec.TTL, unlisted), rec.Retired()
 		return nil
 	}); err != nil {
 		return err

@@ -34,14 +34,17 @@ type wall struct {
 	may   []string
 }
 
-// leaves are wire types, ids, memory accounts, stage timers and the rules of etcd's API: everybody may import them.
-var leaves = []string{"internal/raftid", "internal/rpcid", "pd/pdpb", "pd/pdpb/statspb", "region/regionpb", "internal/etcdrule", "internal/budget", "internal/stage"}
+// leaves are wire types, ids, the rules of etcd's API and small shared helpers: everybody may import them.
+var leaves = []string{"internal/raftid", "internal/rpcid", "pd/pdpb", "pd/pdpb/statspb", "region/regionpb", "internal/etcdrule", "internal/budget", "internal/stage",
+	"internal/export", "internal/extsort"}
 
 // walls are matched from the top; the first whose path covers a package holds.
 var walls = []wall{
 	// Leaves.
 	{"internal/budget", false, []string{"internal/stage", "region/regionpb"}},
 	{"internal/etcdrule", false, []string{"mvcc"}},
+	{"internal/export", false, []string{"mvcc", "region/regionpb"}},
+	{"internal/extsort", false, []string{"mvcc", "pd/pdpb"}},
 	{"internal", false, nil},
 	{"pd/pdpb", false, []string{"internal/cursor", "mvcc", "pd/pdpb/clusterpb", "internal/raftid"}},
 	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "internal/raftid", "region/regionpb/batchpb"}},
@@ -79,7 +82,7 @@ var outside = []struct {
 	// roles are checked over a backend that is handed in.
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock", []string{"gateway", "cmd/internal/server/node"}},
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3election", []string{"gateway", "cmd/internal/server/node"}},
-	{"go.etcd.io/etcd/server/v3/lease/leasepb", []string{"gateway/dbfile", "cmd/internal/backup/restore", "cmd/internal/backup/snapfile", "cmd/internal/backup/continuous", "cmd/internal/server/standby"}},
+	{"go.etcd.io/etcd/server/v3/lease/leasepb", []string{"gateway/dbfile", "cmd/internal/backup/restore", "cmd/internal/backup/snapfile"}},
 	{"go.etcd.io/etcd/server/v3/auth", []string{"gateway", "cmd/internal/backup/etcddir"}},
 	// An import replays etcd's WAL with etcd's own storage, whose metrics stay in a registry that is not served.
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3discovery", []string{"cmd/internal/server/member/discovery"}},

@@ -11,13 +11,14 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"math"
 	"os"
 	"slices"
 )
 
-// fanIn is how many files of one size are merged into one.
-const fanIn = 16
+const (
+	defaultMemoryBytes = 16 << 20
+	defaultFanIn       = 16
+)
 
 // Record is a key with a value.
 type Record struct{ Key, Value []byte }
@@ -30,11 +31,16 @@ type Sorter struct {
 	LastOnly bool
 	// MemoryBytes is sorted at a time. The default is 16 MiB.
 	MemoryBytes int
+	// FanIn is how many sorted runs of one size are merged into one. More runs take more memory, and rewrite the records
+	// less often. The default is 16.
+	FanIn int
+	// CheckRoom, if set, is called before each MemoryBytes that are written to Dir. Its error stops the write.
+	CheckRoom func() error
 
-	data  []byte
-	slots []slot
-	runs  []run  // oldest first
-	value []byte // reused by AddVersion
+	data   []byte
+	slots  []slot
+	levels []level // the smallest runs first
+	value  []byte  // reused by AddVersion
 }
 
 // slot locates a record in data.
@@ -42,10 +48,11 @@ type slot struct{ key, value, end int }
 
 const slotBytes = 24
 
-// run is a sorted file.
-type run struct {
-	file  *os.File
-	level int
+// level holds the sorted runs of one size in one file, oldest first. They are older than those of lower levels.
+type level struct {
+	file *os.File // nil before the first run
+	runs []*io.SectionReader
+	end  int64
 }
 
 // Add copies a record.
@@ -53,37 +60,43 @@ func (s *Sorter) Add(ctx context.Context, key, value []byte) error {
 	at := len(s.data)
 	s.data = append(append(s.data, key...), value...)
 	s.slots = append(s.slots, slot{at, at + len(key), len(s.data)})
-	if len(s.data)+slotBytes*len(s.slots) < cmp.Or(s.MemoryBytes, 16<<20) {
+	if len(s.data)+slotBytes*len(s.slots) < s.memoryBytes() {
 		return nil
 	}
-	// The newest runs join this one whenever that completes a level.
-	level, first := 0, len(s.runs)
-	for ; first >= fanIn-1 && s.runs[first-fanIn+1].level == level; level++ {
-		first -= fanIn - 1
+	// The memory is merged with every level that it completes, into one run of the next level.
+	full := 0
+	for full < len(s.levels) && len(s.levels[full].runs) >= cmp.Or(s.FanIn, defaultFanIn)-1 {
+		full++
 	}
-	f, err := s.write(s.merge(ctx, s.runs[first:]))
-	if err != nil {
+	if full == len(s.levels) {
+		s.levels = append(s.levels, level{})
+	}
+	if err := s.appendRun(&s.levels[full], s.merge(ctx, s.levels[:full])); err != nil {
 		return fmt.Errorf("failed to sort in %s: %w", s.Dir, err)
 	}
-	err = closeRuns(s.runs[first:])
-	s.runs, s.data, s.slots = append(s.runs[:first], run{f, level}), s.data[:0], s.slots[:0]
-	return err
+	s.data, s.slots = s.data[:0], s.slots[:0]
+	return clearLevels(s.levels[:full])
 }
+
+func (s *Sorter) memoryBytes() int { return cmp.Or(s.MemoryBytes, defaultMemoryBytes) }
 
 // All yields the records in order. Each is valid until the next.
-func (s *Sorter) All(ctx context.Context) iter.Seq2[Record, error] { return s.merge(ctx, s.runs) }
+func (s *Sorter) All(ctx context.Context) iter.Seq2[Record, error] { return s.merge(ctx, s.levels) }
 
-// Close releases the files and the memory.
+// Close releases the files and the memory, and leaves the sorter empty.
 func (s *Sorter) Close() error {
-	err := closeRuns(s.runs)
-	s.runs, s.data, s.slots = nil, nil, nil
+	err := clearLevels(s.levels)
+	s.levels, s.data, s.slots = nil, nil, nil
 	return err
 }
 
-func closeRuns(runs []run) (err error) {
-	for _, r := range runs {
-		err = errors.Join(err, r.file.Close())
+func clearLevels(levels []level) (err error) {
+	for _, l := range levels {
+		if l.file != nil {
+			err = errors.Join(err, l.file.Close())
+		}
 	}
+	clear(levels)
 	return err
 }
 
@@ -99,27 +112,40 @@ func TempFile(dir string) (*os.File, error) {
 	return f, nil
 }
 
-func (s *Sorter) write(records iter.Seq2[Record, error]) (*os.File, error) {
-	f, err := TempFile(s.Dir)
-	if err != nil {
-		return nil, err
-	}
-	w := bufio.NewWriterSize(f, 256<<10)
-	var buf []byte
-	for r, err := range records {
-		if err == nil {
-			buf = binary.AppendUvarint(binary.AppendUvarint(buf[:0], uint64(len(r.Key))), uint64(len(r.Value)))
-			buf = append(append(buf, r.Key...), r.Value...)
-			_, err = w.Write(buf)
-		}
+// appendRun writes sorted records to a level. After an error the level has the same runs as before.
+func (s *Sorter) appendRun(l *level, records iter.Seq2[Record, error]) (err error) {
+	if l.file == nil {
+		l.file, err = TempFile(s.Dir)
 		if err != nil {
-			return nil, errors.Join(err, f.Close())
+			return err
 		}
+	}
+	w := bufio.NewWriterSize(io.NewOffsetWriter(l.file, l.end), 256<<10)
+	var buf []byte
+	var size, checked int64 // bytes that were written, and that CheckRoom has allowed
+	for r, err := range records {
+		if err != nil {
+			return err
+		}
+		if s.CheckRoom != nil && size >= checked {
+			if err := s.CheckRoom(); err != nil {
+				return err
+			}
+			checked = size + int64(s.memoryBytes())
+		}
+		buf = binary.AppendUvarint(binary.AppendUvarint(buf[:0], uint64(len(r.Key))), uint64(len(r.Value)))
+		buf = append(append(buf, r.Key...), r.Value...)
+		if _, err := w.Write(buf); err != nil {
+			return err
+		}
+		size += int64(len(buf))
 	}
 	if err := w.Flush(); err != nil {
-		return nil, errors.Join(err, f.Close())
+		return err
 	}
-	return f, nil
+	l.runs = append(l.runs, io.NewSectionReader(l.file, l.end, size))
+	l.end += size
+	return nil
 }
 
 // cursor is a position in sorted records. next returns io.EOF at their end.
@@ -144,8 +170,8 @@ func (s *Sorter) readMemory() func() (Record, error) {
 	}
 }
 
-func readFile(f *os.File) func() (Record, error) {
-	r := bufio.NewReaderSize(io.NewSectionReader(f, 0, math.MaxInt64), 64<<10)
+func readRun(run *io.SectionReader) func() (Record, error) {
+	r := bufio.NewReaderSize(io.NewSectionReader(run.Outer()), 32<<10)
 	var buf []byte
 	return func() (Record, error) {
 		key, err := binary.ReadUvarint(r)
@@ -164,8 +190,8 @@ func readFile(f *os.File) func() (Record, error) {
 	}
 }
 
-// merge yields the records of some runs and of the memory.
-func (s *Sorter) merge(ctx context.Context, runs []run) iter.Seq2[Record, error] {
+// merge yields the records of some levels and of the memory.
+func (s *Sorter) merge(ctx context.Context, levels []level) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		var open []*cursor // by key, then by age
 		advance := func(c *cursor) (err error) {
@@ -176,9 +202,13 @@ func (s *Sorter) merge(ctx context.Context, runs []run) iter.Seq2[Record, error]
 			open = slices.Insert(open, i, c)
 			return err
 		}
+		var runs []*io.SectionReader // oldest first
+		for _, l := range slices.Backward(levels) {
+			runs = append(runs, l.runs...)
+		}
 		err := advance(&cursor{age: len(runs), next: s.readMemory()})
-		for i, r := range runs {
-			err = cmp.Or(err, advance(&cursor{age: i, next: readFile(r.file)}))
+		for i, run := range runs {
+			err = cmp.Or(err, advance(&cursor{age: i, next: readRun(run)}))
 		}
 		var r Record
 		for err == nil && len(open) > 0 {
