@@ -306,6 +306,9 @@ type Server struct {
 
 // New builds a gateway. It accepts nothing yet; Stop must be called in the end.
 func New(cfg Config) (*Server, error) {
+	if err := checkGRPC(); err != nil {
+		return nil, err
+	}
 	if err := cfg.fill(); err != nil {
 		return nil, err
 	}

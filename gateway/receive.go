@@ -18,12 +18,24 @@ import (
 )
 
 // wireStream is the part of gRPC's transport stream that reads messages. gRPC has no hook between a message's length
-// and its body, where admission belongs, so the gateway reads both itself. These methods are not a documented API:
-// every request fails if an upgrade removes them.
+// and its body, where admission belongs, so the gateway reads both itself. These methods are not a documented API,
+// so checkGRPC tries them at the start.
 type wireStream interface {
 	ReadMessageHeader(header []byte) error
 	Read(n int) (mem.BufferSlice, error)
 	RecvCompress() string
+}
+
+// messageHeaderBytes is the size of the compression flag and the length that precede a gRPC message.
+const messageHeaderBytes = 5
+
+func wireStreamOf(ctx context.Context) (wireStream, error) {
+	stream := grpc.ServerTransportStreamFromContext(ctx)
+	wire, ok := stream.(wireStream)
+	if !ok {
+		return nil, status.Errorf(codes.Internal, "braid: gRPC's %T lacks the methods ReadMessageHeader, Read and RecvCompress, or has changed them", stream)
+	}
+	return wire, nil
 }
 
 // receiver reads the requests of one gRPC call, with the checks and errors of gRPC's RecvMsg.
@@ -35,14 +47,14 @@ type receiver struct {
 	upload *upload       // of the last request
 	size   int           // of the last request, decompressed
 	waited time.Duration // for memory
-	header [5]byte
+	header [messageHeaderBytes]byte
 }
 
 // receive reads one request. Its memory stays charged until release.
 func (r *receiver) receive(m any) error {
-	wire, ok := grpc.ServerTransportStreamFromContext(r.ctx).(wireStream)
-	if !ok {
-		return status.Error(codes.Internal, "braid: unsupported gRPC transport")
+	wire, err := wireStreamOf(r.ctx)
+	if err != nil {
+		return err
 	}
 	switch err := wire.ReadMessageHeader(r.header[:]); {
 	case err == io.EOF && r.single:
@@ -52,7 +64,7 @@ func (r *receiver) receive(m any) error {
 	case err != nil:
 		return receiveError(err)
 	}
-	err := r.readMessage(wire, m)
+	err = r.readMessage(wire, m)
 	if err == nil && r.single && !r.unary {
 		if err = wire.ReadMessageHeader(r.header[:]); err == nil {
 			err = status.Error(codes.Internal, "cardinality violation: received multiple request messages for non-client-streaming RPC")
