@@ -31,25 +31,11 @@ func (h *Hub) Deletions(ctx context.Context, rev mvcc.Revision, bytesMax int) (k
 // WatchCompacted is Watch for a request whose first revision the caller knows to be incomplete. The watcher is created,
 // and canceled as compacted.
 func (s *Stream) WatchCompacted(ctx context.Context, req Request) error {
-	if err := s.awaitRoom(ctx); err != nil {
-		return err
-	}
-	h := s.hub
-	current := h.Current()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if s.over {
-		return ErrClosed
-	}
-	w, err := s.addLocked(&req, current)
-	if err != nil {
-		s.control(Response{ID: AllWatchers, Revision: current, Created: true, Canceled: true, Refused: err, Tag: req.Tag})
-		return nil
-	}
-	floor := max(req.Start+1, h.floorLocked(w.group.sources))
-	s.end(w)
-	s.dropped.Store(true)
-	s.control(Response{ID: w.id, Revision: current, Created: true, Tag: req.Tag})
-	s.control(Response{ID: w.id, Canceled: true, Compacted: floor, Tag: req.Tag})
-	return nil
+	return s.create(ctx, &req, func(w *watcher, current mvcc.Revision) {
+		floor := max(req.Start+1, s.hub.floorLocked(w.group.sources))
+		s.end(w)
+		s.dropped.Store(true)
+		s.control(Response{ID: w.id, Revision: current, Created: true, Tag: req.Tag})
+		s.control(Response{ID: w.id, Canceled: true, Compacted: floor, Tag: req.Tag})
+	})
 }

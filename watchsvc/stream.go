@@ -314,6 +314,11 @@ func (s *Stream) Next(ctx context.Context) (Response, bool, error) {
 // Watch adds a watcher. What becomes of it is in the responses: created, or created and refused.
 // An error means that ctx or the hub has ended.
 func (s *Stream) Watch(ctx context.Context, req Request) error {
+	return s.create(ctx, &req, func(w *watcher, current mvcc.Revision) { s.startLocked(w, &req, current) })
+}
+
+// create makes a watcher and passes it to created, with Hub.mu held, or else queues the refusal.
+func (s *Stream) create(ctx context.Context, req *Request, created func(w *watcher, current mvcc.Revision)) error {
 	if err := s.awaitRoom(ctx); err != nil {
 		return err
 	}
@@ -324,11 +329,18 @@ func (s *Stream) Watch(ctx context.Context, req Request) error {
 	if s.over {
 		return ErrClosed
 	}
-	w, err := s.addLocked(&req, current)
+	w, err := s.addLocked(req, current)
 	if err != nil {
 		s.control(Response{ID: AllWatchers, Revision: current, Created: true, Canceled: true, Refused: err, Tag: req.Tag})
 		return nil
 	}
+	created(w, current)
+	return nil
+}
+
+// startLocked confirms a new watcher, and makes it catch up or follow.
+func (s *Stream) startLocked(w *watcher, req *Request, current mvcc.Revision) {
+	h := s.hub
 	s.control(Response{ID: w.id, Revision: w.createdRevision(current), Created: true, Tag: req.Tag})
 	s.highest = max(s.highest, current)
 	if w.next <= w.group.frontier || req.Start > 0 && req.Start < h.floorLocked(w.group.sources) {
@@ -342,7 +354,6 @@ func (s *Stream) Watch(ctx context.Context, req Request) error {
 	}
 	// What was fed since the group was made may have found nobody to wake the hub for.
 	signal(h.wake)
-	return nil
 }
 
 // addLocked checks a request and makes its watcher. Called with Hub.mu held.
