@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"braid/internal/backoff"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -56,7 +57,8 @@ var errNotFinal = errors.New("leasesvc: the previous leader has not stopped its 
 // not repeated: the usual cause is a failed leader, and TimeToLive waits meanwhile.
 func (s *Service) inherit(region pdpb.RegionID, term uint64, p *regionpb.Predecessor) error {
 	giveUp := s.now() + handoverTimeouts*s.mu.core.o.Extend
-	for cursor, pause := 0, time.Millisecond; ; {
+	pauses := backoff.New(time.Millisecond, pauseMax)
+	for cursor := 0; ; {
 		ctx, cancel := context.WithTimeout(s.ctx, s.callTimeout())
 		data, err := s.cfg.Timers.Fetch(ctx, p.Store, encodeFetch(p, cursor))
 		cancel()
@@ -70,12 +72,9 @@ func (s *Service) inherit(region pdpb.RegionID, term uint64, p *regionpb.Predece
 		case wait && s.now() >= giveUp:
 			return errNotFinal
 		case wait:
-			select {
-			case <-time.After(pause):
-			case <-s.ctx.Done():
-				return s.ctx.Err()
+			if err := pauses.Wait(s.ctx); err != nil {
+				return err
 			}
-			pause = min(2*pause, pauseMax)
 			continue
 		}
 		s.mu.Lock()

@@ -18,7 +18,7 @@ type reader struct {
 	gets      getReader
 }
 
-func (r *reader) backoff() backoff { return backoff{next: r.opts.RetryMin, opts: r.opts} }
+func (r *reader) backoff() backoff { return newBackoff(r.opts) }
 
 // ask reads once from the region that owns a key, of which req is told, and again while nothing was read.
 func (r *reader) ask(ctx context.Context, key []byte, req func(d *pdpb.Descriptor) *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {

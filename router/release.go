@@ -60,7 +60,7 @@ func retryIfRelease[T any](ctx context.Context, pauses backoff, req proto.Messag
 // A request that was refused so has not run.
 func RetryOverload[T any](ctx context.Context, request func() (T, error)) (T, error) {
 	opts := Options{}.withDefaults()
-	return retryOverload(ctx, backoff{next: opts.RetryMin, opts: &opts}, request)
+	return retryOverload(ctx, newBackoff(&opts), request)
 }
 
 // retryOverload is RetryOverload with a router's own pauses, whose jitter the simulator takes from its seed.

@@ -4,30 +4,24 @@ import (
 	"context"
 	"time"
 
+	pacing "braid/internal/backoff"
 	"braid/internal/stage"
 )
 
-// backoff is the series of pauses between the attempts of one request: doubling from min to max,
-// each shortened by up to a half at random so that many requests that failed together do not
-// come back together.
+// backoff paces the attempts of one request. Each pause is shortened by up to half at random, so that requests that
+// failed together do not return together.
 type backoff struct {
-	next time.Duration
-	opts *Options
+	pauses pacing.Series
+	opts   *Options
 }
 
-func (r *Router) backoff() backoff { return backoff{next: r.opts.RetryMin, opts: &r.opts} }
+func newBackoff(o *Options) backoff { return backoff{pacing.New(o.RetryMin, o.RetryMax), o} }
+
+func (r *Router) backoff() backoff { return newBackoff(&r.opts) }
 
 // wait pauses, and returns the error of ctx when that ends first.
 func (b *backoff) wait(ctx context.Context) error {
 	defer stage.Begin(ctx, stage.Backoff).End()
-	d := b.next - time.Duration(b.opts.Jitter(int64(b.next)/2+1))
-	b.next = min(2*b.next, b.opts.RetryMax)
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
+	pause := b.pauses.Next()
+	return pacing.Sleep(ctx, pause-time.Duration(b.opts.Jitter(int64(pause)/2+1)))
 }

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/internal/backoff"
 	"braid/region"
 )
 
@@ -28,8 +29,9 @@ type child struct {
 
 // elections tracks the children that this store campaigns for.
 type elections struct {
-	leaderless           []*Replica
-	began, next, backoff time.Duration
+	leaderless  []*Replica
+	began, next time.Duration
+	pauses      backoff.Series
 }
 
 // onSplit creates the child's replica. The parent's owner calls it before the parent's narrower span is visible.
@@ -109,7 +111,7 @@ func (h *Host) StartChildren(now time.Duration) (retry time.Duration, err error)
 		if c.campaign {
 			e.leaderless = append(e.leaderless, c.Replica)
 		}
-		e.began, e.next, e.backoff = now, now, campaignBackoff
+		e.began, e.next, e.pauses = now, now, backoff.New(campaignBackoff, campaignBackoffMax)
 		h.cfg.Wake(TaskReconcile) // the directory may have removed the child already
 	}
 	e.leaderless = slices.DeleteFunc(e.leaderless, func(r *Replica) bool {
@@ -125,7 +127,7 @@ func (h *Host) StartChildren(now time.Duration) (retry time.Duration, err error)
 				h.cfg.Logger.Warn("failed to campaign", regionField(r.id), zap.Error(err))
 			}
 		}
-		e.next, e.backoff = now+e.backoff, min(2*e.backoff, campaignBackoffMax)
+		e.next = now + e.pauses.Next()
 	}
 	if wait > 0 {
 		return min(wait, e.next-now), nil

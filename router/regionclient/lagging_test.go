@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"braid/internal/backoff"
 	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -29,7 +30,7 @@ func (l *lagging) TryRead(*regionpb.ReadRequest) (*regionpb.ReadResponse, error)
 }
 
 func (l *lagging) Read(ctx context.Context, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
-	if err := sleep(ctx, time.Until(l.until)); err != nil {
+	if err := backoff.Sleep(ctx, time.Until(l.until)); err != nil {
 		return nil, err
 	}
 	return l.TryRead(req)

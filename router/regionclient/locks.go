@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/internal/backoff"
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
 	"braid/mvcc"
@@ -104,7 +105,7 @@ func (c *Client) notify(store raftid.StoreID, method uint8, req *regionpb.Releas
 			if err == nil {
 				return
 			}
-			if sleep(ctx, noticePause) != nil {
+			if backoff.Sleep(ctx, noticePause) != nil {
 				c.cfg.Logger.Debug("failed to release or renew a lock", zap.Uint64("region", uint64(req.Region)), zap.Error(err))
 				return
 			}

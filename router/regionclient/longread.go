@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"braid/internal/backoff"
 	"braid/internal/rpcid"
 	"braid/mvcc"
 	"braid/region/regionpb"
@@ -65,7 +66,7 @@ func (c *Client) callLong(ctx context.Context, q call, req *regionpb.ReadRequest
 			}
 			if err == nil {
 				router.Progress(ctx)
-				err = sleep(calls, readTimeout)
+				err = backoff.Sleep(calls, readTimeout)
 			}
 			if err != nil {
 				cancel(errSlow)

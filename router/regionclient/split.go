@@ -7,6 +7,7 @@ import (
 	"sort"
 	"time"
 
+	"braid/internal/backoff"
 	"braid/internal/rpcid"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -40,7 +41,7 @@ func (c *Client) Split(ctx context.Context, pd Placement, key []byte, auto bool)
 		if child, err = c.splitRegion(ctx, pd, &d, key, auto); !errors.Is(err, mismatch) && !replicaGone(err) {
 			return d, child, err
 		}
-		if err := sleep(ctx, splitRetry); err != nil {
+		if err := backoff.Sleep(ctx, splitRetry); err != nil {
 			return d, child, err
 		}
 	}

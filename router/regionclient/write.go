@@ -117,12 +117,3 @@ func await[T any](ctx context.Context, start func(reply func(T, error))) (resp T
 		return resp, ctx.Err()
 	}
 }
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"braid/internal/backoff"
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
 )
@@ -44,10 +45,5 @@ func newSystemClock() systemClock { return systemClock{time.Now()} }
 func (c systemClock) Now() time.Duration { return time.Since(c.origin) }
 
 func (systemClock) Sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return backoff.Sleep(ctx, d)
 }

@@ -7,6 +7,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"braid/internal/backoff"
 )
 
 // The pause between the attempts of a cleanup doubles from a tenth of the default heartbeat interval to the default
@@ -28,15 +30,14 @@ func (s *Service) cleanUp(ctx context.Context, c claim) {
 	}
 	s.running.Go(func() {
 		defer cancel()
-		for pause := cleanupPauseMin; err != nil; pause = min(2*pause, cleanupPauseMax) {
-			select {
-			case <-time.After(pause):
-				err = c.withdraw(ctx, s.cfg.KV)
-			case <-ctx.Done():
+		pauses := backoff.New(cleanupPauseMin, cleanupPauseMax)
+		for err != nil {
+			if pauses.Wait(ctx) != nil {
 				s.cfg.Logger.Warn("failed to delete the key of an ended Lock or Campaign call; it stays until its lease ends",
 					zap.String("key", fmt.Sprintf("%.256q", c.key)), zap.Error(err))
 				return
 			}
+			err = c.withdraw(ctx, s.cfg.KV)
 		}
 	})
 }

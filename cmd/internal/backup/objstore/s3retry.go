@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+
+	"braid/internal/backoff"
 )
 
 const (
@@ -27,7 +29,9 @@ type permanent struct{ error }
 // retry repeats request until it succeeds, fails permanently, or has been failing for RetryTimeout.
 func (s *S3) retry(ctx context.Context, request func() error) error {
 	var deadline time.Time
-	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
+	pauses := backoff.New(backoffMin, backoffMax)
+	for {
+		pause := pauses.Next()
 		client := s.client()
 		err := request()
 		if err == nil {
@@ -59,9 +63,7 @@ func (s *S3) retry(ctx context.Context, request func() error) error {
 		if s.options.OnRetry != nil {
 			s.options.OnRetry(s.describe(err))
 		}
-		select {
-		case <-time.After(backoff/2 + rand.N(backoff/2)):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, pause/2+rand.N(pause/2)) != nil {
 			return fmt.Errorf("%w; the last attempt: %w", ctx.Err(), s.describe(err))
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"braid/internal/backoff"
 )
 
 // Group owns goroutines. Unlike a sync.WaitGroup it may be used while it closes, when requests from peers still arrive.
@@ -46,13 +48,7 @@ func (g *Group) Close() {
 }
 
 // Sleep waits for d. It fails if ctx ends first, or has ended.
-func Sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err()
-}
+func Sleep(ctx context.Context, d time.Duration) error { return backoff.Sleep(ctx, d) }
 
 // Wake signals a loop through a channel with a buffer of one. It does not block.
 func Wake(ch chan<- struct{}) {

@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/base/task"
+	"braid/internal/backoff"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/host"
@@ -74,7 +74,8 @@ func (ic *InitialCheck) Round(ctx context.Context, serving bool) (over bool) {
 
 // Finish repeats Round until the check is over or ctx ends.
 func (ic *InitialCheck) Finish(ctx context.Context) {
-	for pause := ic.checker.cfg.RetryPause; task.Sleep(ctx, pause) == nil; pause = min(2*pause, initialPauseMax) {
+	pauses := backoff.New(ic.checker.cfg.RetryPause, initialPauseMax)
+	for pauses.Wait(ctx) == nil {
 		over := ic.Round(ctx, true)
 		if over {
 			return

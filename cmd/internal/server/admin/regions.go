@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/store"
+	"braid/internal/backoff"
 	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -65,7 +65,8 @@ func (s *Server) SplitRegion(ctx context.Context, req *adminpb.SplitRegionReques
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	var last error
-	for pause := splitRetry; ; pause = min(2*pause, splitRetryMax) {
+	pauses := backoff.New(splitRetry, splitRetryMax)
+	for {
 		began := time.Now()
 		d, child, err := s.cfg.Store.Split(ctx, req.Key)
 		switch {
@@ -80,7 +81,7 @@ func (s *Server) SplitRegion(ctx context.Context, req *adminpb.SplitRegionReques
 			last = fmt.Errorf("no region begins at %s yet: region %d: %w", mvcc.QuoteKey(req.Key), d.ID, err)
 		}
 		// An attempt that waited for locks kept writers waiting: they get as much time before the next one.
-		if task.Sleep(ctx, max(pause, time.Since(began))) != nil {
+		if backoff.Sleep(ctx, max(pauses.Next(), time.Since(began))) != nil {
 			return nil, toStatus(fmt.Errorf("%w: %w", last, ErrUnavailable))
 		}
 	}

@@ -36,7 +36,7 @@ type wall struct {
 
 // leaves are wire types, ids, the rules of etcd's API and small shared helpers: everybody may import them.
 var leaves = []string{"internal/raftid", "internal/rpcid", "pd/pdpb", "pd/pdpb/statspb", "region/regionpb", "internal/etcdrule", "internal/budget", "internal/stage",
-	"internal/export", "internal/extsort"}
+	"internal/backoff", "internal/export", "internal/extsort"}
 
 // walls are matched from the top; the first whose path covers a package holds.
 var walls = []wall{
@@ -54,7 +54,7 @@ var walls = []wall{
 	{"mvcc/mvccmem", false, []string{"mvcc"}},
 	{"mvcc", false, nil},
 	{"raftstore/reconfig", true, []string{"raftstore"}},
-	{"raftstore", false, []string{"internal/cursor", "internal/raftid", "raftstore/..."}},
+	{"raftstore", false, []string{"internal/backoff", "internal/cursor", "internal/raftid", "raftstore/..."}},
 	// Layer 1: they meet only through messages.
 	{"pd", true, []string{"pd/...", "raftstore/...", "mvcc"}},
 	{"region", true, []string{"region/...", "raftstore/...", "mvcc"}},
