@@ -86,6 +86,8 @@ var outside = []struct {
 	{"go.etcd.io/etcd/server/v3/auth", []string{"gateway", "cmd/internal/backup/etcddir"}},
 	// An import replays etcd's WAL with etcd's own storage, whose metrics stay in a registry that is not served.
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3discovery", []string{"cmd/internal/server/member/discovery"}},
+	// The order log of the test build writes etcd's WAL.
+	{"go.etcd.io/etcd/server/v3/storage/wal", []string{"cmd/internal/backup/etcddir", "cmd/internal/testonly/orderlog"}},
 	{"go.etcd.io/etcd/server", []string{"cmd/internal/backup/etcddir"}},
 }
 
