@@ -64,7 +64,7 @@ func (c *Core) promise(h *home, l *lease, now time.Duration) int64 {
 	switch {
 	case !c.exists(h, now):
 		return 0
-	case late < 0 || c.NoConfirm:
+	case late < 0:
 		return int64(l.ttl / time.Second)
 	case late < c.o.Extend && ahead && l.ttl <= shortLeaseExtends*c.o.Extend:
 		// clientv3 renews after a third of the TTL, and a promise below the rest would move its deadline back.

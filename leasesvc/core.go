@@ -81,12 +81,6 @@ type Core struct {
 	groups    uint64
 	recording int // of all homes
 	probe     probe
-	// Mutants for tests.
-	NoExtend    bool // a new leader adds nothing
-	NoConfirm   bool // a leader renews without being confirmed
-	NoHandover  bool // a leader passes no timers to its successor
-	NoGrace     bool // leases get no time after an outage of pd
-	RenewEnding bool // renewals do not wait for an end that has begun
 }
 
 // home is a region that is led here, with the leases recorded in it. It has a queue of its own, so that the
@@ -229,11 +223,7 @@ func (c *Core) Loaded(region pdpb.RegionID, term uint64, id int64, rec *regionpb
 	if len(h.leases) == 0 {
 		h.began = now
 	}
-	extend := c.o.Extend
-	if c.NoExtend {
-		extend = 0
-	}
-	c.add(h, id, rec, now+left(rec)+extend, now)
+	c.add(h, id, rec, now+left(rec)+c.o.Extend, now)
 	// All of a region begin at this moment; they do not come due together.
 	l := h.leases[id]
 	if l.checks > 0 {
@@ -444,7 +434,7 @@ func (c *Core) Renew(region pdpb.RegionID, id int64, now time.Duration) (out Out
 		return Wait, 0, forget
 	case l == nil:
 		return Unknown, 0, forget
-	case !c.RenewEnding && (l.state != alive || now >= l.deadline) || l.recording || c.inDoubt[region][id]:
+	case l.state != alive || now >= l.deadline || l.recording || c.inDoubt[region][id]:
 		return Wait, 0, forget
 	}
 	switch ttl = c.promise(h, l, now); {
@@ -477,7 +467,7 @@ func (c *Core) Remaining(region pdpb.RegionID, id int64, now time.Duration) (Out
 		return Wait, 0
 	case l == nil:
 		return Unknown, 0
-	case now >= h.until && !c.NoConfirm, !c.exists(h, now):
+	case now >= h.until, !c.exists(h, now):
 		h.expectedUntil = now + confirmAheadExtends*c.o.Extend
 		return Unconfirmed, 0 // it may have been renewed elsewhere
 	case l.estimated && c.inheritance(region, h.term).open():

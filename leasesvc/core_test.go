@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -16,7 +17,7 @@ import (
 
 // TestScripts runs testdata. Times are in seconds; `at` moves the clock and prints what is to be done.
 //
-//	new [extend=] [ending=] [no-extend]
+//	new [extend=] [ending=]
 //	lead region= term=        loaded region= term=      end region=
 //	load region= term= id= ttl= [remaining=]            a record that was read
 //	change region= id= ttl= [remaining=] [keys=] [as=]  a record that was applied; without ttl it is gone; as is
@@ -60,7 +61,6 @@ func TestScripts(t *testing.T) {
 			case "new":
 				now = 0
 				c = New(Options{Extend: time.Duration(n("extend")) * time.Second, EndingMax: int(n("ending")), SortMax: int(n("sort"))})
-				c.NoExtend = d.HasArg("no-extend")
 			case "lead":
 				c.Lead(region, term)
 				terms[region] = term
@@ -108,7 +108,7 @@ func TestScripts(t *testing.T) {
 // before its time to live has passed since the last renewal that was answered, or since its grant. A
 // deposed leader may not hear of it for a long time, as one that was stopped and goes on.
 func TestNeverEarly(t *testing.T) {
-	early := func(seed uint64, noExtend, noConfirm bool) (bad int) {
+	early := func(seed uint64) (bad int) {
 		const election = 2 * time.Second
 		rng := rand.New(rand.NewPCG(seed, 1))
 		type state struct {
@@ -117,11 +117,7 @@ func TestNeverEarly(t *testing.T) {
 			record *regionpb.LeaseRecord
 		}
 		leases := map[int64]*state{}
-		newCore := func() *Core {
-			c := New(Options{Extend: election, CheckpointEvery: 7 * time.Second})
-			c.NoExtend, c.NoConfirm = noExtend, noConfirm
-			return c
-		}
+		newCore := func() *Core { return New(Options{Extend: election, CheckpointEvery: 7 * time.Second}) }
 		cores := [2]*Core{newCore(), newCore()}
 		term, leader, old, oldUntil := uint64(1), 0, -1, time.Duration(0)
 		cores[0].Lead(1, term)
@@ -196,19 +192,22 @@ func TestNeverEarly(t *testing.T) {
 		}
 		return bad
 	}
-	extends, confirms := 0, 0
-	for seed := range uint64(40) {
-		if n := early(seed, false, false); n > 0 {
+	const seeds = 40
+	for seed := range uint64(seeds) {
+		if n := early(seed); n > 0 {
 			t.Errorf("seed %d: %d leases ended early", seed, n)
 		}
-		extends += early(seed, true, false)
-		confirms += early(seed, false, true)
 	}
-	if extends == 0 {
-		t.Error("a leader that extends nothing was not caught")
-	}
-	if confirms == 0 {
-		t.Error("leaders that renew without being confirmed were not caught")
+	for _, name := range []string{"leasenoextend", "leasenoconfirm"} {
+		t.Run(name, func(t *testing.T) {
+			mutant.Set(t, name)
+			for seed := range uint64(seeds) {
+				if early(seed) > 0 {
+					return
+				}
+			}
+			t.Error("not caught")
+		})
 	}
 }
 

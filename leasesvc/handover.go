@@ -133,7 +133,7 @@ func (c *Core) Split(region pdpb.RegionID, span mvcc.Span, now time.Duration) {
 
 func (c *Core) handOver(region pdpb.RegionID, t *tenure, span mvcc.Span, leases map[int64]*lease, now time.Duration) {
 	// The successor may not notice an outage of pd that is going on, so it keeps its estimates (L9).
-	if len(leases) == 0 && t.inherited == nil || c.inOutage(now) || c.NoHandover {
+	if len(leases) == 0 && t.inherited == nil || c.inOutage(now) {
 		return
 	}
 	o := &Handover{

@@ -69,7 +69,7 @@ func (c *Core) Probed(now time.Duration, term uint64) {
 	case slowTimeouts*outage < doubt:
 		outage, confirmed = doubt, true
 	}
-	if confirmed && !c.NoGrace {
+	if confirmed {
 		most, short := grace(outage, c.o.Extend), outage < restartTimeouts*c.o.Extend
 		for _, h := range c.next {
 			for _, l := range h.queue {

@@ -7,7 +7,6 @@ import (
 	"braid/pd/early"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/reconfig"
 )
 
 // Local is the order.Client of the member's own store. Calls come from the worker that owns the
@@ -22,27 +21,6 @@ type Local interface {
 	PullReports(into []pdpb.Report) []pdpb.Report
 	// HandleDirectory tells that the directory changed.
 	HandleDirectory(d *order.Directory)
-}
-
-// Mutants drop rules of this package on purpose; see order.Mutants.
-type Mutants struct {
-	order.Mutants
-	// ReadPointWithoutQuorum: a leader answers read points without confirming that it leads (S1).
-	ReadPointWithoutQuorum bool
-	// KeepSharedFsync: shared fsync continues after a second member is added (N6).
-	KeepSharedFsync bool
-	// DestroyDemoting: a replica is destroyed while a joint configuration still needs its vote (X1).
-	DestroyDemoting bool
-	// Reseed: a replayed conversion replaces pd's log (V3).
-	Reseed bool
-	// IgnoreLateSeed: a replica that started without state waits for a snapshot although the seed is here (V3).
-	IgnoreLateSeed bool
-	// ReadAtRegion: read points come from the first region after the conversion (V3).
-	ReadAtRegion bool
-	// Early drops rules of early cuts.
-	Early early.Mutants
-	// Reconfig drops checks of pd's own configuration changes.
-	Reconfig reconfig.Mutants
 }
 
 // CutStats describes one cut, for metrics.
@@ -71,6 +49,7 @@ type Limits struct {
 	ProposalsMax    int // events not applied (4,096); more get ErrOverloaded
 	StreamReqsMax   int // subscription changes in the inbox (4,096); more are dropped: stores repeat them
 	EarlyPauseTicks int // calls of Tick without early cuts after one was dropped (20)
+	DecisionsMax    int // remembered decisions of attempts (16,384); the same on all replicas
 	ApplyBytesMax   uint64
 	CheckpointEvery uint64 // entries (10,000)
 	CheckpointBytes uint64 // bytes of log (16 MiB)
@@ -125,5 +104,4 @@ type Config struct {
 	Metrics Metrics
 	// OnApply is told every entry and what it did, in order; for checkers and logs.
 	OnApply func(index, term uint64, e *Entry, res Result)
-	Mutants *Mutants
 }

@@ -56,7 +56,7 @@ func (h *Host) offerSeed(s *seed) error {
 	}
 	h.seed = s
 	h.observe(s.directory.Cluster)
-	if m := h.mutants(); h.seeds(h.id) && (h.Replica() == nil || m.Reseed) && !m.IgnoreLateSeed {
+	if h.seeds(h.id) && h.Replica() == nil {
 		return h.stop()
 	}
 	return nil
@@ -76,7 +76,7 @@ func (h *Host) seeds(id raftid.ReplicaID) bool {
 // seed until a quorum of pd has state.
 func (h *Host) writeSeed(id raftid.ReplicaID) {
 	log := h.cfg.Group.Log
-	if !h.seeds(id) || log.Checkpoint() != nil && !h.mutants().Reseed {
+	if !h.seeds(id) || log.Checkpoint() != nil {
 		return
 	}
 	d := &h.seed.directory.Cluster.PD
@@ -89,13 +89,6 @@ func (h *Host) writeSeed(id raftid.ReplicaID) {
 		Reset: &start, Hard: &hard,
 		Checkpoint: &wal.Checkpoint{Position: start, ConfState: reconfig.ConfState(d), Data: h.seed.state},
 	})
-}
-
-func (h *Host) mutants() Mutants {
-	if m := h.cfg.Replica.Mutants; m != nil {
-		return *m
-	}
-	return Mutants{}
 }
 
 // campaignFirst lets the region's leader start pd's first election, so that requests do not wait for an election

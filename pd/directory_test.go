@@ -18,7 +18,7 @@ func TestDirectoryChanges(t *testing.T) {
 		t.Skip("one goroutine, and slow under the race detector")
 	}
 	rnd := rand.New(rand.NewPCG(1, 2))
-	m := NewMachine(order.Mutants{})
+	m := NewMachine()
 	b := &Bootstrap{ClusterID: 7, Stores: []pdpb.Store{{ID: 1, Name: "a"}}, Regions: []pdpb.Descriptor{{ID: 2, Epoch: 1, Peers: []pdpb.Peer{{Replica: 1, Store: 1}}}}}
 	if _, err := m.Apply((&Entry{Bootstrap: b}).Append(nil)); err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestDirectoryChanges(t *testing.T) {
 		if rnd.IntN(3) == 0 {
 			continue
 		}
-		fresh, err := LoadMachine(m.AppendState(nil), order.Mutants{})
+		fresh, err := LoadMachine(m.AppendState(nil))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,7 +87,7 @@ func BenchmarkSplitDirectory(b *testing.B) {
 		}
 		return fmt.Appendf(nil, "/registry/pods/namespace-%06d/pod-%06d", i, i)
 	}
-	m := NewMachine(order.Mutants{})
+	m := NewMachine()
 	for i := range regions {
 		m.addRegion(pdpb.Descriptor{ID: pdpb.RegionID(i + 2), Span: mvcc.Span{Start: key(i), End: key(i + 1)}, Epoch: 1,
 			Peers: []pdpb.Peer{{Replica: 1, Store: 5}, {Replica: 2, Store: 6}, {Replica: 3, Store: 7}}, StartIndex: 10, StartTerm: 1})

@@ -113,7 +113,7 @@ func (h *Host) serveFates(payload []byte) ([]byte, error) {
 
 // reset follows a change of role, or a snapshot. Only the proposer may keep a cut on its own, and only in its term (Y3).
 func (c *earlyCuts) reset() {
-	c.proposer = early.Proposer{Mutants: c.r.mutants.Early}
+	c.proposer = early.Proposer{}
 	c.stoppedAt, c.inquiry, c.recorded, c.lazyIndex, c.lazy = nil, nil, false, 0, false
 	c.successorDue = true
 }
@@ -142,7 +142,7 @@ func (c *earlyCuts) learn(response fateResponse) {
 func (c *earlyCuts) outcome(h raftstore.Handle, e *raftpb.Entry) early.Outcome {
 	c.stoppedAt = nil
 	id := raftstore.Notice{Index: e.GetIndex(), Term: e.GetTerm()}
-	if entryKind(e) != entryEarlyCut || id == c.notice || c.r.mutants.Early.KeepAtCommit {
+	if entryKind(e) != entryEarlyCut || id == c.notice {
 		return early.Kept
 	}
 	if c.proposer.Keeps(id.Index) {
@@ -199,8 +199,6 @@ func (c *earlyCuts) decide(h raftstore.Handle, in *taken) {
 	}
 	switch {
 	case !r.role.Leading:
-	case c.proposer.Overdue() && r.mutants.Early.CutBehind:
-		proposeEntry(h, &Entry{Cut: &order.CutProposal{}})
 	case c.proposer.Overdue():
 		if proposeEntry(h, &Entry{Drop: true}) {
 			c.proposer.Dropping(r.cfg.Limits.EarlyPauseTicks)
@@ -239,11 +237,7 @@ func (c *earlyCuts) inquire(again bool) early.Outcome {
 		c.learn(fateResponse{open, fates(open)})
 	}
 	outcome := c.inquiry.Outcome()
-	switch {
-	case outcome != early.Undecided:
-	case c.r.mutants.Early.DropUnknown:
-		return early.Dropped
-	case again && c.r.cfg.Net != nil:
+	if outcome == early.Undecided && again && c.r.cfg.Net != nil {
 		c.askRemote(c.inquiry.Open())
 	}
 	return outcome

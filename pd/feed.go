@@ -93,7 +93,7 @@ func (f *feed) subscribe(core *order.Core, from raftid.StoreID, req *order.Subsc
 func (f *feed) ack(core *order.Core, s *stream, id pdpb.RegionID, have uint64) {
 	pos, ok := core.Position(id)
 	if !ok {
-		if _, subscribed := s.subs[id]; subscribed && !core.Mutants.SilentEnd {
+		if _, subscribed := s.subs[id]; subscribed {
 			s.acks = append(s.acks, order.Ack{Region: id, Newest: order.EndedItem})
 		}
 		return

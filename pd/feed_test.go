@@ -18,7 +18,7 @@ func (r *recipients) SendFrame(to raftid.StoreID, _ []byte) bool {
 }
 
 func TestEachCutSendsOneFrameToEveryStream(t *testing.T) {
-	f, core := newFeed(1, 1), NewMachine(order.Mutants{}).Core()
+	f, core := newFeed(1, 1), NewMachine().Core()
 	for _, store := range []raftid.StoreID{7, 6} {
 		f.subscribe(core, store, &order.Subscribe{Session: 1})
 	}

@@ -18,7 +18,7 @@ func FuzzEntriesAndCheckpoints(f *testing.F) {
 		b.Regions = append(b.Regions, pdpb.Descriptor{ID: pdpb.RegionID(i + 2), Span: span, Epoch: 1, Incarnation: 1, Peers: peers})
 	}
 	event := func(e order.Event) *Entry { return &Entry{Cut: &order.CutProposal{Events: []order.Event{e}}} }
-	m := NewMachine(order.Mutants{})
+	m := NewMachine()
 	for _, e := range []*Entry{
 		{Bootstrap: b},
 		{Cut: &order.CutProposal{Parts: []pdpb.Report{{
@@ -47,9 +47,9 @@ func FuzzEntriesAndCheckpoints(f *testing.F) {
 				t.Fatalf("entry %+v became %+v, %v", e, again, err)
 			}
 		}
-		if m, err := LoadMachine(data, order.Mutants{}); err == nil {
+		if m, err := LoadMachine(data); err == nil {
 			state := m.AppendState(nil)
-			if again, err := LoadMachine(state, order.Mutants{}); err != nil || !bytes.Equal(again.AppendState(nil), state) {
+			if again, err := LoadMachine(state); err != nil || !bytes.Equal(again.AppendState(nil), state) {
 				t.Fatalf("checkpoint %v became %v, %v", m, again, err)
 			}
 		}

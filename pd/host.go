@@ -77,7 +77,7 @@ func NewHost(cfg HostConfig) (*Host, error) {
 	}
 	// The checkpoint may be newer than the cached table, and this replica's vote needed to get a newer one.
 	if cp := cfg.Group.Log.Checkpoint(); cp != nil {
-		m, err := LoadMachine(cp.Data, order.Mutants{})
+		m, err := LoadMachine(cp.Data)
 		if err != nil {
 			return nil, err
 		}
@@ -118,9 +118,6 @@ func (h *Host) Reconcile(table *pdpb.Cluster) error {
 	}
 	d := h.Group()
 	peer, listed := d.PeerOn(h.cfg.Replica.Store)
-	if h.mutants().DestroyDemoting && peer.Role == pdpb.Demoting {
-		peer, listed = pdpb.Peer{}, false
-	}
 	if h.id != 0 && h.id != peer.Replica {
 		if err := h.stop(); err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/internal/raftid"
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -24,7 +25,6 @@ import (
 type lab struct {
 	t         *testing.T
 	rnd       *rand.Rand
-	mutants   Mutants
 	committed []*raftpb.Entry
 	term      uint64
 	leader    *labNode // of the newest term
@@ -82,9 +82,9 @@ type labReplica struct {
 }
 
 // newLab makes a cluster of stores, the first members of which have a member of pd.
-func newLab(t *testing.T, seed int64, members, stores, regions int, mut Mutants) *lab {
+func newLab(t *testing.T, seed int64, members, stores, regions int) *lab {
 	l := &lab{
-		t: t, rnd: rand.New(rand.NewSource(seed)), mutants: mut,
+		t: t, rnd: rand.New(rand.NewSource(seed)),
 		items: map[[2]uint64]pdpb.Item{}, newest: map[pdpb.Cut]map[pdpb.RegionID]uint64{},
 	}
 	b := &Bootstrap{ClusterID: 7}
@@ -128,7 +128,7 @@ func (n *labNode) start(b *Bootstrap, members []raftid.StoreID) {
 	n.boot, n.members = b, members
 	l.sessions += 1e6
 	n.client = order.NewClient(order.ClientConfig{
-		ClientOptions: order.ClientOptions{Self: n.id, Members: members, Session: l.sessions, Mutants: l.mutants.Mutants},
+		ClientOptions: order.ClientOptions{Self: n.id, Members: members, Session: l.sessions},
 		Net:           n,
 	})
 	if int(n.id) > len(members) {
@@ -138,7 +138,7 @@ func (n *labNode) start(b *Bootstrap, members []raftid.StoreID) {
 		Store: n.id, Life: l.sessions, Wake: func() { n.work = true }, Bootstrap: b, Local: n.client, Sender: n, Net: n,
 		StoreOf: n.StoreOf,
 		Limits:  Limits{CheckpointEvery: 50}, Now: func() time.Duration { return n.now }, Pacing: Pacing{After: n.after},
-		OnApply: n.onApply, Mutants: &l.mutants,
+		OnApply: n.onApply,
 	}, n.cp)
 	if err != nil {
 		l.t.Fatal(err)
@@ -422,7 +422,7 @@ func (n *labNode) ReadIndex(ctx []byte) {
 
 func (n *labNode) Checkpoint(index, term uint64, data []byte) {
 	n.cp = &wal.Checkpoint{Position: wal.Position{Index: index, Term: term}, Data: data}
-	m, err := LoadMachine(data, n.lab.mutants.Mutants)
+	m, err := LoadMachine(data)
 	if err != nil {
 		n.lab.fail("checkpoint: %v", err)
 		return
@@ -675,7 +675,7 @@ func TestLab(t *testing.T) {
 	}
 	for seed := range seeds {
 		members := 1 + int(seed%3)
-		l := newLab(t, seed, members, members+int(seed/3%2), 1+int(seed%4), Mutants{})
+		l := newLab(t, seed, members, members+int(seed/3%2), 1+int(seed%4))
 		if err := l.run(1500); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -687,19 +687,15 @@ func TestLab(t *testing.T) {
 
 // TestLabCatches drops rules one at a time: the lab must notice.
 func TestLabCatches(t *testing.T) {
-	for name, mut := range map[string]Mutants{
-		"delta":           {Mutants: order.Mutants{Delta: true}},
-		"per-store marks": {Mutants: order.Mutants{PerStoreMark: true}},
-		"forget all":      {Mutants: order.Mutants{ForgetAll: true}},
-		"early read":      {Mutants: order.Mutants{EarlyRead: true}},
-		"no quorum":       {ReadPointWithoutQuorum: true},
-	} {
-		caught := false
-		for seed := int64(0); seed < 40 && !caught; seed++ {
-			caught = newLab(t, seed, 3, 3, 3, mut).run(1500) != nil
-		}
-		if !caught {
-			t.Errorf("%s: not noticed", name)
-		}
+	for _, name := range []string{"delta", "storemark", "forgetall", "earlyread", "noquorum"} {
+		t.Run(name, func(t *testing.T) {
+			mutant.Set(t, name)
+			for seed := range int64(40) {
+				if newLab(t, seed, 3, 3, 3).run(1500) != nil {
+					return
+				}
+			}
+			t.Error("not noticed")
+		})
 	}
 }

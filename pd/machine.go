@@ -38,11 +38,9 @@ type Machine struct {
 }
 
 // NewMachine returns the state before any entry.
-func NewMachine(m order.Mutants) *Machine {
-	c := order.NewCore()
-	c.Mutants = m
+func NewMachine() *Machine {
 	return &Machine{
-		core:    c,
+		core:    order.NewCore(),
 		regions: map[pdpb.RegionID]pdpb.Descriptor{},
 		byStart: btree.NewG(16, startLess),
 		stores:  map[raftid.StoreID]pdpb.Store{},
@@ -313,9 +311,9 @@ func (m *Machine) AppendState(b []byte) []byte {
 }
 
 // LoadMachine decodes what AppendState wrote.
-func LoadMachine(b []byte, mut order.Mutants) (*Machine, error) {
+func LoadMachine(b []byte) (*Machine, error) {
 	d := pdpb.NewDec(b)
-	m := NewMachine(mut)
+	m := NewMachine()
 	version := d.Byte()
 	switch version {
 	case 1, machineVersion:
@@ -342,7 +340,6 @@ func LoadMachine(b []byte, mut order.Mutants) (*Machine, error) {
 		}
 	}
 	m.core = order.ReadCore(d)
-	m.core.Mutants = mut
 	if err := d.Done(); err != nil {
 		return nil, fmt.Errorf("pd: state of the placement group: %w", err)
 	}

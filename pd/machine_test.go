@@ -54,14 +54,14 @@ func parseBootstrap(t *testing.T, input string) *Bootstrap {
 
 func TestMachine(t *testing.T) {
 	datadriven.Walk(t, "testdata/machine", func(t *testing.T, path string) {
-		m := NewMachine(order.Mutants{})
+		m := NewMachine()
 		apply := func(t *testing.T, e *Entry) string {
 			res, err := m.Apply(e.Append(nil))
 			if err != nil {
 				return err.Error() + "\n"
 			}
 			// Every state goes through its encoding.
-			n, err := LoadMachine(m.AppendState(nil), order.Mutants{})
+			n, err := LoadMachine(m.AppendState(nil))
 			if err != nil || n.String() != m.String() {
 				t.Fatalf("state changed by encoding: %v\n%v%v", err, m, n)
 			}
@@ -117,18 +117,18 @@ func TestMachine(t *testing.T) {
 }
 
 func TestMachineRefusesDamage(t *testing.T) {
-	m := NewMachine(order.Mutants{})
+	m := NewMachine()
 	b := parseBootstrap(t, "store 1 a\nregion 2 ..m 1\nregion 3 m... 1")
 	if _, err := m.Apply((&Entry{Bootstrap: b}).Append(nil)); err != nil {
 		t.Fatal(err)
 	}
 	state := m.AppendState(nil)
 	for i := range state {
-		if _, err := LoadMachine(state[:i], order.Mutants{}); !errors.Is(err, pdpb.ErrCorrupt) {
+		if _, err := LoadMachine(state[:i]); !errors.Is(err, pdpb.ErrCorrupt) {
 			t.Fatalf("state cut at %d of %d: %v", i, len(state), err)
 		}
 	}
-	if _, err := LoadMachine(append(state, 0), order.Mutants{}); !errors.Is(err, pdpb.ErrCorrupt) {
+	if _, err := LoadMachine(append(state, 0)); !errors.Is(err, pdpb.ErrCorrupt) {
 		t.Fatalf("longer state: %v", err)
 	}
 }

@@ -18,7 +18,7 @@ func (m *Machine) tableEvent(e *order.Event, res *order.EventResult) {
 	if e.Kind == order.EventRegisterStore {
 		c, res.Refusal = membership.Register(m.cluster, e.Store)
 	} else {
-		c, res.Refusal = membership.Apply(m.Directory(), e.Command, m.core.Mutants)
+		c, res.Refusal = membership.Apply(m.Directory(), e.Command)
 	}
 	if res.Refusal != 0 {
 		res.Outcome = order.Refused

@@ -18,7 +18,7 @@ type mergeLab struct {
 }
 
 func newMergeLab(t *testing.T) mergeLab {
-	l, peers := mergeLab{NewMachine(order.Mutants{}), t}, []pdpb.Peer{{Replica: 1, Store: 1}}
+	l, peers := mergeLab{NewMachine(), t}, []pdpb.Peer{{Replica: 1, Store: 1}}
 	b := &Bootstrap{ClusterID: 7, Stores: []pdpb.Store{{ID: 1}}}
 	for i, span := range []mvcc.Span{{End: []byte("h")}, {Start: []byte("h"), End: []byte("p")}, {Start: []byte("p")}} {
 		b.Regions = append(b.Regions, pdpb.Descriptor{ID: pdpb.RegionID(i + 2), Span: span, Epoch: 1, Incarnation: 1, Peers: peers, StartIndex: 10, StartTerm: 1})
@@ -34,7 +34,7 @@ func newMergeLab(t *testing.T) mergeLab {
 // cut applies a cut, also to a checkpoint of the machine, which must come to the same state.
 func (l mergeLab) cut(p order.CutProposal) *order.CutResult {
 	l.t.Helper()
-	twin, err := LoadMachine(l.AppendState(nil), order.Mutants{})
+	twin, err := LoadMachine(l.AppendState(nil))
 	if err == nil {
 		_, err = twin.Apply((&Entry{Cut: &p}).Append(nil))
 	}

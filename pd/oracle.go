@@ -60,7 +60,7 @@ func (o *Oracle) pdElected() bool {
 // ReadsAtRegion reports whether read points come from the one region. Ask again after getting one: if the replica
 // has reached the conversion by then, the point may miss cuts of pd and must be replaced.
 func (o *Oracle) ReadsAtRegion() bool {
-	return !o.MultiGroup() || o.cfg.Single != nil && o.cfg.Host.mutants().ReadAtRegion
+	return !o.MultiGroup()
 }
 
 // Group is the Raft group whose log holds the cuts.

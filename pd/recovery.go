@@ -39,7 +39,7 @@ func (m *Machine) recoverRegions(r *pdpb.Recovery, res *order.CutResult) pdpb.Re
 	for i, x := range r.Regions {
 		pos, ok := m.core.Position(x.Region)
 		d := m.regions[x.Region]
-		if !ok || d.Epoch != x.Epoch || pos.Newest != x.Newest && !m.core.Mutants.RecoverAnyItem {
+		if !ok || d.Epoch != x.Epoch || pos.Newest != x.Newest {
 			return pdpb.RefusedStale
 		}
 		if i > 0 && !startLess(m.regions[r.Regions[i-1].Region], d) {
@@ -49,7 +49,7 @@ func (m *Machine) recoverRegions(r *pdpb.Recovery, res *order.CutResult) pdpb.Re
 	}
 	m.core.EndRegions(r.Regions, res)
 	var floor mvcc.Revision
-	if slices.ContainsFunc(r.Regions, func(x pdpb.RegionRecovery) bool { return x.Source != pdpb.SourceComplete }) && !m.core.Mutants.SilentLoss {
+	if slices.ContainsFunc(r.Regions, func(x pdpb.RegionRecovery) bool { return x.Source != pdpb.SourceComplete }) {
 		floor = m.core.DiscardHistory(res)
 		table = membership.LossRecorded(table, floor)
 	}

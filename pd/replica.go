@@ -21,8 +21,7 @@ import (
 // Replica is a member of pd: a raftstore.StateMachine for group raftid.PDGroup. Its state belongs
 // to the group's owner; what other goroutines hand in waits in the inbox, which is bounded.
 type Replica struct {
-	cfg     Config
-	mutants Mutants
+	cfg Config
 
 	// Owned by the group's owner.
 	machine           *Machine
@@ -121,19 +120,17 @@ var _ order.Member = (*Replica)(nil)
 func NewReplica(cfg Config, cp *wal.Checkpoint) (*Replica, error) {
 	cfg.Limits.setDefaults()
 	r := &Replica{cfg: cfg, feed: newFeed(cfg.Store, cfg.Life)}
-	if cfg.Mutants != nil {
-		r.mutants = *cfg.Mutants
-	}
 	r.cutPace, r.readPace = pacer{cfg: &r.cfg, delayed: cfg.Pacing.CutDelay}, pacer{cfg: &r.cfg, delayed: cfg.Pacing.ReadDelay}
-	r.peers = reconfig.NewDriver(cfg.Wake, r.mutants.Reconfig)
-	r.cutter = order.NewCutter(cfg.Cutter, r.mutants.Mutants)
-	r.machine = NewMachine(r.mutants.Mutants)
+	r.peers = reconfig.NewDriver(cfg.Wake)
+	r.cutter = order.NewCutter(cfg.Cutter)
+	r.setMachine(NewMachine())
 	if cp != nil {
-		m, err := LoadMachine(cp.Data, r.mutants.Mutants)
+		m, err := LoadMachine(cp.Data)
 		if err != nil {
 			return nil, err
 		}
-		r.machine, r.applied, r.appliedTerm = m, cp.Index, cp.Term
+		r.setMachine(m)
+		r.applied, r.appliedTerm = cp.Index, cp.Term
 		r.lastCheck = cp.Index
 	}
 	if b := cfg.Bootstrap; b != nil {
@@ -146,6 +143,11 @@ func NewReplica(cfg Config, cp *wal.Checkpoint) (*Replica, error) {
 	r.early.reset()
 	r.publish()
 	return r, nil
+}
+
+func (r *Replica) setMachine(m *Machine) {
+	m.core.DecisionsMax = r.cfg.Limits.DecisionsMax
+	r.machine = m
 }
 
 // Applied is the position of the last applied entry. Owner only, or before the group starts.
@@ -502,7 +504,7 @@ func (r *Replica) propose(h raftstore.Handle) {
 // serveReads starts a confirmation of the quorum for the requests that wait (S1). Without the
 // opening entry the state may miss cuts that an earlier leader acknowledged (A13).
 func (r *Replica) serveReads(h raftstore.Handle) {
-	if !r.role.Leading || !r.cutter.Opened() && !r.mutants.EarlyRead {
+	if !r.role.Leading || !r.cutter.Opened() {
 		return
 	}
 	if r.reads.Pending() == 0 || r.readPace.hold() {
@@ -513,11 +515,6 @@ func (r *Replica) serveReads(h raftstore.Handle) {
 		return
 	}
 	r.readPace.begin()
-	if r.mutants.ReadPointWithoutQuorum || r.mutants.EarlyRead {
-		r.reads.Confirmed(ctx, 0)
-		r.reads.Ready(r.applied, func(done readReply) { r.answerRead(done, r.readPoint(), nil) })
-		return
-	}
 	r.confirmations = 0
 	h.ReadIndex(ctx)
 }

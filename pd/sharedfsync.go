@@ -40,7 +40,7 @@ func (r *Replica) stepSharedFsync() {
 			s.active.Store(true)
 		}
 	}
-	if !s.ordered || r.mutants.KeepSharedFsync {
+	if !s.ordered {
 		return
 	}
 	if len(r.machine.stores) > 1 {

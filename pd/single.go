@@ -44,7 +44,6 @@ type SingleConfig struct {
 	// was loaded. The group's owner calls them; optional.
 	OnCut    func(index, term uint64, p *order.CutProposal, res *order.CutResult)
 	OnChange func(m *Machine)
-	Mutants  order.Mutants
 }
 
 // CommandID names a command in the log.
@@ -62,15 +61,15 @@ func NewSingle(cfg SingleConfig) *Single {
 // Load replaces the machine, at a start and after a snapshot. Empty means a new store.
 func (s *Single) Load(state []byte) error {
 	if len(state) == 0 && s.cfg.Bootstrap == nil {
-		s.machine = NewMachine(s.cfg.Mutants)
+		s.machine = NewMachine()
 	} else if len(state) == 0 {
-		m := NewMachine(s.cfg.Mutants)
+		m := NewMachine()
 		if _, err := m.Apply((&Entry{Bootstrap: s.cfg.Bootstrap}).Append(nil)); err != nil {
 			return err
 		}
 		s.machine = m
 	} else {
-		m, err := LoadMachine(state, s.cfg.Mutants)
+		m, err := LoadMachine(state)
 		if err != nil {
 			return err
 		}

@@ -97,14 +97,15 @@ func (s *snapshotSink) Write(p []byte) (int, error) {
 // Install implements raftstore.SnapshotSink. The group is parked, so the replica's state may be
 // replaced from here; raftstore makes it durable together with the reset of the log.
 func (s *snapshotSink) Install() error {
-	m, err := LoadMachine(s.data, s.r.mutants.Mutants)
+	m, err := LoadMachine(s.data)
 	if err != nil {
 		return err
 	}
 	if m.Core().Mark().Cut < s.r.machine.Core().Mark().Cut {
 		return fmt.Errorf("pd: snapshot at %d is older (cut %d) than what is here (cut %d)", s.meta.Index, m.Core().Mark().Cut, s.r.machine.Core().Mark().Cut)
 	}
-	s.r.machine, s.r.applied, s.r.appliedTerm = m, s.meta.Index, s.meta.Term
+	s.r.setMachine(m)
+	s.r.applied, s.r.appliedTerm = s.meta.Index, s.meta.Term
 	s.r.lastCheck, s.r.logBytes = s.meta.Index, 0
 	return nil
 }

@@ -82,7 +82,7 @@ func (g *Group) chargeCatchUps(entries []*raftpb.Entry) {
 func (g *Group) truncationLimit() uint64 {
 	limit := uint64(math.MaxUint64)
 	for _, c := range g.catchUps {
-		if c.appended <= g.cfg.KeepForSnapshotBytes && !g.cfg.Mutants.TruncateBehindSnapshot {
+		if c.appended <= g.cfg.KeepForSnapshotBytes {
 			limit = min(limit, max(c.index, g.progressOf(c.to).Match))
 		}
 	}

@@ -103,7 +103,7 @@ func (g *Group) applyConfChange(e *raftpb.Entry) {
 	if cp := g.checkpoint; cp != nil && cp.Index >= g.confIndex {
 		cp.ConfState = cloneConf(g.conf) // the machine was ahead of raft
 	}
-	if g.log.Hard().Commit < g.confIndex && !g.cfg.Mutants.VolatileConfCommit {
+	if g.log.Hard().Commit < g.confIndex {
 		// After a crash, the old configuration could need the vote of a replica that is gone (G3).
 		hard := g.hard
 		g.append(&wal.Record{Hard: &hard}, nil)
@@ -151,9 +151,7 @@ func (g *Group) shareConfCommit(m *raftpb.Message) {
 	to := raftid.ReplicaID(m.GetTo())
 	switch m.GetType() {
 	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
-		if !g.cfg.Mutants.NoCommitInElections {
-			g.sendCommitted(to)
-		}
+		g.sendCommitted(to)
 	case raftpb.MsgTimeoutNow:
 		// A learner ignores the transfer, and writes would wait for an election timeout.
 		g.out.Messages = append(g.out.Messages, &raftpb.Message{

@@ -89,8 +89,7 @@ type GroupConfig struct {
 	Log     LogStore
 	Machine StateMachine
 	// Logger is raft's; nil: silent but for panics.
-	Logger  raft.Logger
-	Mutants *Mutants
+	Logger raft.Logger
 }
 
 func (c *GroupConfig) setDefaults() error {
@@ -122,9 +121,6 @@ func (c *GroupConfig) setDefaults() error {
 	def64(&c.KeepForSnapshotBytes, 1<<30)
 	if c.Logger == nil {
 		c.Logger = quietLogger{}
-	}
-	if c.Mutants == nil {
-		c.Mutants = new(Mutants)
 	}
 	if c.Peers == nil {
 		c.Peers = func(raftid.ReplicaID) (raftid.StoreID, bool) { return 0, false }
@@ -222,7 +218,7 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 		return nil, err
 	}
 	g := &Group{cfg: cfg, log: cfg.Log, uninitialized: cfg.Uninitialized, out: new(Output)}
-	g.leadership.tenure = standing.Tenure{ElectionTicks: cfg.ElectionTicks, Mutants: cfg.Mutants.Standing}
+	g.leadership.tenure = standing.Tenure{ElectionTicks: cfg.ElectionTicks}
 	g.conf, g.confIndex = cfg.ConfState, cfg.ConfIndex
 	if cp := g.log.Checkpoint(); g.conf == nil && cp != nil {
 		g.conf, g.confIndex = cp.ConfState, cp.Index
@@ -309,7 +305,7 @@ func (g *Group) startRaft(applied uint64) error {
 		PreVote:                   true,
 		ReadOnlyOption:            raft.ReadOnlySafe,
 		Logger:                    g.cfg.Logger,
-		DisableProposalForwarding: !g.cfg.Mutants.Forward,
+		DisableProposalForwarding: true,
 		StepDownOnRemoval:         true,
 
 		DisableConfChangeValidation: true, // see ProposeConfChange
@@ -353,9 +349,7 @@ func (g *Group) Process(in *Input, out *Output) {
 	g.out = out
 	before := len(out.Messages)
 	g.probing, g.deferring, g.assembling = false, in.Summoned, in.Assembling
-	if !g.cfg.Mutants.NoSenderAddresses {
-		g.learnAddresses(in.Senders)
-	}
+	g.learnAddresses(in.Senders)
 	// A candidate does not start over, since a new term would discard the votes that are on their way.
 	if g.campaign && g.soleVoter() || in.Campaign && g.state != raft.StateCandidate {
 		g.startElection()
@@ -506,21 +500,19 @@ func (g *Group) forgetSilentLeader(ticks int) {
 
 // accepted are the messages that may come from the network. MsgProp is not among them: a
 // proposal belongs to the state it was evaluated on (E1).
-func (g *Group) accepted(t raftpb.MessageType) bool {
+func accepted(t raftpb.MessageType) bool {
 	switch t {
 	case raftpb.MsgApp, raftpb.MsgAppResp, raftpb.MsgVote, raftpb.MsgVoteResp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp,
 		raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp, raftpb.MsgTimeoutNow, raftpb.MsgTransferLeader,
 		raftpb.MsgReadIndex, raftpb.MsgReadIndexResp:
 		return true
-	case raftpb.MsgProp:
-		return g.cfg.Mutants.Forward
 	}
 	return false
 }
 
 func (g *Group) step(m *raftpb.Message) {
 	t := m.GetType()
-	if m.GetTo() != uint64(g.cfg.Replica) || !g.accepted(t) || g.leadership.outdated(m) {
+	if m.GetTo() != uint64(g.cfg.Replica) || !accepted(t) || g.leadership.outdated(m) {
 		return
 	}
 	if t == raftpb.MsgApp && !fromLeader(m) {
@@ -531,9 +523,6 @@ func (g *Group) step(m *raftpb.Message) {
 	}
 	if g.asleep && t == raftpb.MsgHeartbeatResp && m.GetTerm() == g.term && len(m.GetContext()) == 0 {
 		return // the answer to the last heartbeat before we slept says nothing new
-	}
-	if g.uninitialized && g.cfg.Mutants.NoUninitialisedVoters && (t == raftpb.MsgVote || t == raftpb.MsgPreVote) {
-		return
 	}
 	if t == raftpb.MsgReadIndex && g.soleVoter() {
 		g.drain() // it may have been elected in this turn

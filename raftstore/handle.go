@@ -60,10 +60,6 @@ func (g *Group) handOver(hi uint64) {
 // known at once and a refusal leaves nothing behind (E1).
 func (g *Group) Propose(data []byte) (index, term uint64, err error) {
 	if g.state != raft.StateLeader {
-		if g.cfg.Mutants.Forward && g.lead != raft.None && g.rn.Propose(data) == nil {
-			g.wake()
-			return g.last + 1, g.term, nil
-		}
 		return 0, 0, ErrDropped
 	}
 	if g.full() {

@@ -88,7 +88,7 @@ func (l *leadership) outdated(m *raftpb.Message) bool {
 	return l.endedTerm != 0 && m.GetTerm() == l.endedTerm && (m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgHeartbeat)
 }
 
-func (l *leadership) abstains(g *Group) bool { return l.tenure.Abstains(votersOf(g), isLastChoice(g)) }
+func (l *leadership) abstains(g *Group) bool { return l.tenure.Abstains(votersOf(g)) }
 
 func isLastChoice(g *Group) bool {
 	return g.cfg.Standings != nil && g.cfg.Standings.LocalIsLastChoice()

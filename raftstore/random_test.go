@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/internal/raftid"
+	"braid/internal/testonly/mutant"
 	"braid/raftstore/raftmem"
 )
 
@@ -25,7 +26,7 @@ func TestRandom(t *testing.T) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, uint64(seed))
-			total.add(runRandom(t, uint64(seed), 3000, nil))
+			total.add(runRandom(t, uint64(seed), 3000))
 		})
 	}
 	t.Logf("%+v", total)
@@ -36,11 +37,15 @@ func TestRandom(t *testing.T) {
 
 // TestRandomMutant: the check bites.
 func TestRandomMutant(t *testing.T) {
-	t.Run("acknowledgement", func(t *testing.T) { wantCaught(t, &Mutants{EarlyAcknowledge: true}) })
-	t.Run("vote", func(t *testing.T) { wantCaught(t, &Mutants{EarlyVote: true}) })
+	for _, name := range []string{"earlyack", "earlyvote"} {
+		t.Run(name, func(t *testing.T) {
+			mutant.Set(t, name)
+			wantCaught(t)
+		})
+	}
 }
 
-func wantCaught(t *testing.T, mutants *Mutants) {
+func wantCaught(t *testing.T) {
 	for seed := range uint64(200) {
 		cryptotest.SetGlobalRandom(t, seed)
 		probe := &probeT{TB: t}
@@ -50,7 +55,7 @@ func wantCaught(t *testing.T, mutants *Mutants) {
 					probe.failed = true
 				}
 			}()
-			runRandom(probe, seed, 3000, mutants)
+			runRandom(probe, seed, 3000)
 		}()
 		if probe.failed {
 			return
@@ -79,7 +84,7 @@ func (s *randomStats) add(o randomStats) {
 	s.sleeps += o.sleeps
 }
 
-func runRandom(t testing.TB, seed uint64, steps int, mutants *Mutants) (stats randomStats) {
+func runRandom(t testing.TB, seed uint64, steps int) (stats randomStats) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	e := &env{t: t, nodes: make(map[uint64]*envNode), cut: make(map[uint64]bool)}
 	history := map[uint64]string{} // index -> what the first replica applied there
@@ -104,7 +109,7 @@ func runRandom(t testing.TB, seed uint64, steps int, mutants *Mutants) (stats ra
 	for id := uint64(1); id <= 3; id++ {
 		n := &envNode{e: e, id: id, disk: raftmem.NewDisk(), toy: &toy{conf: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}}
 		n.toy.durable.Index, n.toy.durable.Term = 5, 1
-		n.cfg = GroupConfig{ID: 7, Replica: raftid.ReplicaID(id), KeepEntries: -1, KeepForFollowers: -1, QuiesceTicks: 3, LazyCommit: seed%2 == 1, Peers: storeOfReplica, Mutants: mutants}
+		n.cfg = GroupConfig{ID: 7, Replica: raftid.ReplicaID(id), KeepEntries: -1, KeepForFollowers: -1, QuiesceTicks: 3, LazyCommit: seed%2 == 1, Peers: storeOfReplica}
 		e.nodes[id] = n
 		start(n)
 	}

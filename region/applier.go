@@ -100,7 +100,7 @@ func newApplier(cfg *Config, counts *keycount.Index, readers publisher, reconfig
 	p := &cfg.Position
 	a := &applier{
 		cfg: cfg, lim: &cfg.Limits, id: p.Descriptor.ID, readers: readers, reconfigured: reconfigured, counts: counts,
-		in: NewIntake(p, &cfg.Limits, &cfg.Mutants), mark: pdpb.Mark{Floor: -1},
+		in: NewIntake(p, &cfg.Limits), mark: pdpb.Mark{Floor: -1},
 	}
 	if p.Descriptor.Origin.Region != 0 && p.Index == p.Descriptor.StartIndex {
 		a.mustFlush = p.Index // it may come from a split that was applied just now
@@ -282,12 +282,6 @@ func (a *applier) describe(s *status) (announce bool) {
 	in := a.in
 	in.shared = a.cfg.sharesFsync()
 	report, changed := in.Report()
-	if a.cfg.Mutants.FactsAsLevel && report.Upto > report.From {
-		for i := range a.pos.Prepared {
-			p := &a.pos.Prepared[i]
-			report.Facts = append(report.Facts, pdpb.Fact{Index: report.Upto, Stamp: a.mark.Fence, Attempt: p.Attempt, Participants: p.Participants, Writes: len(p.Effects) > 0})
-		}
-	}
 	s.report, s.reportOK, s.backlog, s.busy = report, !in.own, in.backlog(), a.sweep != nil
 	in.describe(&s.log)
 	s.stats.OrderedIndex, s.stats.AppliedIndex = max(in.index, in.items[in.Wanted()-1].Upto), in.index

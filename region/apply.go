@@ -76,7 +76,7 @@ func (a *applier) entryEffects() (n int) {
 // writePosition puts the position into batch and commits it.
 func (a *applier) writePosition(batch mvcc.Batch) error {
 	// During a sweep the orderer is one item ahead of the position.
-	if a.in.own && a.sweep == nil && a.cfg.Meta != nil && !a.cfg.Mutants.PositionNoMeta {
+	if a.in.own && a.sweep == nil && a.cfg.Meta != nil {
 		a.pos.Meta = a.cfg.Meta.AppendState(nil)
 	}
 	a.posBytes = a.pos.Append(a.posBytes[:0])
@@ -109,11 +109,6 @@ func (a *applier) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 	rev := it.Base
 	if a.cfg.Observer.Events != nil {
 		a.events = slices.Grow(a.events, int(min(it.Count, effectsKeptMax))) // most commands have one event; an import may have none
-	}
-	if a.cfg.Mutants.DecisionsFirst {
-		if err := a.applyDecisions(batch, it); err != nil {
-			return err
-		}
 	}
 	for i := range entries {
 		info := &entries[i]
@@ -150,7 +145,7 @@ func (a *applier) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 		if err := regionpb.DecodeEntry(data, &a.entry); err != nil {
 			return fmt.Errorf("entry %d: %w", info.index, err)
 		}
-		void := info.void || (info.fence < it.Fence && !a.cfg.Mutants.NoFence)
+		void := info.void || info.fence < it.Fence
 		if f := a.cfg.Observer.Applied; f != nil {
 			f(info.index, info.term, it, &a.entry, rev, void)
 		}
@@ -206,9 +201,6 @@ func (a *applier) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 	a.counters.writes += uint64(rev - it.Base)
 	if rev != it.Base+mvcc.Revision(it.Count) {
 		return fmt.Errorf("%w: item %d gives %d revisions, its entries took %d", ErrDiverged, it.N, it.Count, rev-it.Base)
-	}
-	if a.cfg.Mutants.DecisionsFirst {
-		return nil
 	}
 	return a.applyDecisions(batch, it)
 }

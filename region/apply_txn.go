@@ -58,19 +58,12 @@ func (a *applier) applyDecisions(batch mvcc.Batch, it *pdpb.Item) (err error) {
 	}
 	for _, d := range it.Decisions {
 		i, ok := a.prepared(d.Attempt)
-		if !ok && a.cfg.Mutants.DecisionsFirst {
-			continue
-		}
 		if !ok {
 			return fmt.Errorf("%w: item %d decides attempt %d, which is not prepared here (P3)", ErrDiverged, it.N, d.Attempt)
 		}
 		p := a.pos.Prepared[i]
 		if d.Commit && len(p.Effects) > 0 {
-			subs := p.Subs
-			if a.cfg.Mutants.LocalOrdinals {
-				subs = nil
-			}
-			if err := a.putEffects(batch, p.Effects, subs, d.Rev, false); err != nil {
+			if err := a.putEffects(batch, p.Effects, p.Subs, d.Rev, false); err != nil {
 				return err
 			}
 			a.counters.writes++

@@ -198,7 +198,7 @@ func (p *applyPass) commit() error {
 	}
 	swept := p.swept || a.unannounced
 	a.unannounced = false
-	if swept && a.cfg.Observer.Swept != nil && !a.cfg.Mutants.SweepUnannounced {
+	if swept && a.cfg.Observer.Swept != nil {
 		a.events = nil
 		a.cfg.Observer.Swept(&a.pos)
 	}

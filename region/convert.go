@@ -39,7 +39,7 @@ func (a *applier) converted() bool {
 
 // loadMachine finds out who orders the entries after p.
 func (a *applier) loadMachine(p *Position) error {
-	if c, ok := a.convertible(); ok && !HoldsMachine(p) && !a.cfg.Mutants.PositionNoMeta {
+	if c, ok := a.convertible(); ok && !HoldsMachine(p) {
 		c.SkipConversion()
 		a.in.own = false
 		return nil
@@ -59,9 +59,6 @@ func (a *applier) convert() {
 	a.listener.orderHandedOver(a.in.sealed)
 	a.mark.Floor = max(a.mark.Floor, a.cfg.Orderer.Mark().Floor)
 	a.pos.Meta = a.cfg.Meta.AppendState(nil)
-	if a.cfg.Mutants.DropSeed {
-		a.pos.Meta = nil
-	}
 	a.reportDue = true // later entries may be committed already, and pd has had no report
 }
 
@@ -69,7 +66,7 @@ func (a *applier) convert() {
 // it has no effect, and its sender turns to pd.
 func (a *applier) applyMeta(info *entryInfo, data []byte, p *proposal) error {
 	switch {
-	case a.cfg.Meta != nil && (a.in.own || a.cfg.Mutants.LateCommands):
+	case a.cfg.Meta != nil && a.in.own:
 		payload, _ := regionpb.DecodeMeta(data)
 		a.cfg.Meta.ApplyMeta(info.index, info.term, payload)
 		if p != nil {

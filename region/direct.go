@@ -120,7 +120,7 @@ func (d *directPrepare) evaluatePuts(ld *leader) bool {
 	if err != nil || verdict != evaluated || c.fault != nil {
 		return false // the ordinary attempt waits, or reports the error
 	}
-	if !c.tmpl.resp.Succeeded && !ld.cfg.Mutants.DirectNoFallback {
+	if !c.tmpl.resp.Succeeded {
 		return false // the other participants have only the success branch
 	}
 	// The second put of a key would depend on a pending revision, which a prepare cannot express.
@@ -139,7 +139,7 @@ func (d *directPrepare) evaluateRecord(ld *leader, l *lock) bool {
 	}
 	record := ld.ev.leaseRecord(lease)
 	if record == nil {
-		return ld.cfg.Mutants.DirectAnyLease
+		return false
 	}
 	record.AddSpan(d.registration.Keys)
 	d.request.Records = []regionpb.RecordEffect{{Key: regionpb.LeaseKey(lease), Value: record.Append(nil)}}
@@ -154,7 +154,7 @@ func (d *directPrepare) evaluateRevocation(ld *leader, l *lock) bool {
 		return false // too many keys for one entry
 	}
 	home := ld.pos().Descriptor.ID == d.revocation.Home
-	if home && len(keys) > 0 && !ld.cfg.Mutants.DirectHomeKeys {
+	if home && len(keys) > 0 {
 		return false // each participant numbers its events from zero, so only one may have any
 	}
 	if home && !d.recordsFit(ld) {
@@ -195,7 +195,7 @@ func (d *directPrepare) recordsFit(ld *leader) bool {
 		if record == nil || !local.Contains(regionpb.LeasePlace(leases[i].ID)) {
 			return false
 		}
-		if slices.ContainsFunc(record.Spans, unlocked) && !ld.cfg.Mutants.DirectAnySpans {
+		if slices.ContainsFunc(record.Spans, unlocked) {
 			return false
 		}
 	}

@@ -72,7 +72,7 @@ func (d *draft) handle(w *Write) (bool, error) {
 		return false, nil
 	case w.abandoned():
 		d.refuse(w, regionpb.ErrorOf(regionpb.Abandoned))
-	case w.Fence < d.resolved.Fence && !ld.cfg.Mutants.NoFenceCheck:
+	case w.Fence < d.resolved.Fence:
 		d.refuse(w, regionpb.ErrorOf(regionpb.FenceRaised))
 	case ld.blocked(w):
 		d.locked++
@@ -176,8 +176,6 @@ func (d *draft) finish() {
 // evaluate runs one write into c, and refuses it if the result is too large.
 func (ld *leader) evaluate(c *command, w *Write) (verdict, error) {
 	ld.ev.leases.tokens, ld.ev.leases.missing = w.Tokens, false
-	ld.ev.leases.oneSpan, ld.ev.leases.attachFirst = ld.cfg.Mutants.LeaseOneSpan, ld.cfg.Mutants.LeaseAttachFirst
-	ld.ev.leases.anyTerm = ld.cfg.Mutants.LeaseAnyTerm
 	var v verdict
 	var err error
 	if w.Lease != nil {

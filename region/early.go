@@ -129,9 +129,6 @@ func (in *Intake) describe(l *committedLog) {
 	l.incarnation, l.applied, l.upto, l.uptoTerm = in.desc.Incarnation, in.index, in.upto, in.uptoTerm
 	l.ends = append(l.ends[:0], termEnd{in.index, in.term})
 	through := min(in.committed, in.Last())
-	if in.mut.FateFromLog {
-		through = in.Last()
-	}
 	for rest := in.window[in.head:][:max(through, in.index)-in.index]; len(rest) > 0; {
 		n := sort.Search(len(rest), func(i int) bool { return rest[i].term > rest[0].term })
 		l.ends, rest = append(l.ends, termEnd{rest[n-1].index, rest[n-1].term}), rest[n:]

@@ -9,7 +9,7 @@ import (
 // intakeWith has applied through 10, of which 9 is the last entry that is not silent.
 func intakeWith(committed uint64, window ...entryInfo) *Intake {
 	limits := Limits{}.withDefaults()
-	in := NewIntake(&Position{Index: 10, Term: 2, Upto: 9, UptoTerm: 2, Cum: 5, Item: 3, Sealed: 1, Descriptor: pdpb.Descriptor{ID: 2, Incarnation: 1}}, &limits, &Mutants{})
+	in := NewIntake(&Position{Index: 10, Term: 2, Upto: 9, UptoTerm: 2, Cum: 5, Item: 3, Sealed: 1, Descriptor: pdpb.Descriptor{ID: 2, Incarnation: 1}}, &limits)
 	for i := range window {
 		window[i].index = 11 + uint64(i)
 	}

@@ -40,9 +40,6 @@ type leaseState struct {
 	// registered here.
 	tokens  []regionpb.LeaseToken
 	missing bool
-
-	// Test hooks, see Mutants.
-	oneSpan, attachFirst, anyTerm bool
 }
 
 // leasesAskedMax bounds the tokens that are given out; when it is reached, all are taken back and
@@ -192,9 +189,6 @@ func (e *evaluator) checkLease(id int64) *regionpb.Error {
 	if len(e.record(k)) > 0 || e.err != nil {
 		return nil
 	}
-	if e.leases.attachFirst {
-		return nil
-	}
 	if !e.leases.valid(id) {
 		e.leases.missing = true
 		return regionpb.NotRegistered(e.leases.token(id))
@@ -294,7 +288,7 @@ func (e *evaluator) runLease(cmd *command, l *regionpb.LeaseCommand) (verdict, e
 	if !e.span.Contains(regionpb.LeasePlace(l.ID)) {
 		return outside, nil
 	}
-	if l.Term != 0 && l.Term != e.leases.term && !e.leases.anyTerm {
+	if l.Term != 0 && l.Term != e.leases.term {
 		cmd.fault = regionpb.ErrorOf(regionpb.LeaseTermOver)
 		return refusal, nil
 	}
@@ -322,9 +316,6 @@ func (e *evaluator) runLease(cmd *command, l *regionpb.LeaseCommand) (verdict, e
 		cmd.fault = regionpb.ErrorOf(regionpb.LeaseNotFound)
 	case l.Op == regionpb.LeaseRegister:
 		if rec.AddSpan(l.Span) {
-			if e.leases.oneSpan {
-				rec.Spans = rec.Spans[:1]
-			}
 			e.setRecord(regionpb.LeaseKey(l.ID), rec.Append(nil))
 		}
 	}

@@ -17,7 +17,6 @@ import (
 // must seal them. Invariants: the window is contiguous and starts at applied+1; items do not
 // change; every item up to Item() is applied and none above.
 type Intake struct {
-	mut    *Mutants
 	shared bool // report what is appended (A1)
 	limits *Limits
 	own    bool // single-group: items come from this log, nobody else keeps them, so none needs a seal
@@ -68,8 +67,8 @@ func (e *entryInfo) unstamped() bool { return e.void || e.meta || e.peers != nil
 type reportKey struct{ upto, term, sealed uint64 }
 
 // NewIntake starts at a position, with an empty window.
-func NewIntake(p *Position, l *Limits, m *Mutants) *Intake {
-	in := &Intake{mut: m, limits: l, items: map[uint64]pdpb.Item{}}
+func NewIntake(p *Position, l *Limits) *Intake {
+	in := &Intake{limits: l, items: map[uint64]pdpb.Item{}}
 	in.Reset(p)
 	return in
 }
@@ -169,11 +168,11 @@ func (in *Intake) summarise(e *raftpb.Entry) (entryInfo, error) {
 		return info, fmt.Errorf("entry %d of region %d: %w", info.index, in.desc.ID, err)
 	}
 	info.size = s.Size
-	info.silent = s.Silent() && !in.mut.SealPing
+	info.silent = s.Silent()
 	info.meta = s.Meta
 	if !s.Meta {
 		info.fence, info.resolves, info.bulk = s.Fence, s.Resolves, s.Bulk
-		info.void = (s.Term != info.term || s.Index != info.index) && !in.mut.Forward
+		info.void = s.Term != info.term || s.Index != info.index
 		if !info.void {
 			info.count = s.Count
 			info.facts = s.Facts
@@ -305,10 +304,10 @@ func (in *Intake) Next() (*pdpb.Item, []entryInfo, error) {
 	// entry of that index and term exists. The index alone proves nothing: a deposed leader may
 	// hold another entry there (A6).
 	last := in.at(it.Upto)
-	if it.Upto > in.committed && last.term != it.UptoTerm && !in.mut.CommitFromItem {
+	if it.Upto > in.committed && last.term != it.UptoTerm {
 		return nil, nil, nil
 	}
-	if last.term != it.UptoTerm && !in.mut.CommitFromItem {
+	if last.term != it.UptoTerm {
 		return nil, nil, fmt.Errorf("%w: item %d names %d of term %d, the log has term %d", ErrDiverged, it.N, it.Upto, it.UptoTerm, last.term)
 	}
 	entries := in.window[in.head : in.head+int(it.Upto-in.index)]
@@ -316,7 +315,7 @@ func (in *Intake) Next() (*pdpb.Item, []entryInfo, error) {
 	for i := range entries {
 		e := &entries[i]
 		cum += e.count
-		if e.fence >= it.Fence || in.mut.NoFence {
+		if e.fence >= it.Fence {
 			valid += e.count
 		}
 		if e.sealMax >= it.N {

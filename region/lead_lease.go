@@ -15,13 +15,11 @@ func (ld *leader) leadLeases() {
 		ld.ev.leases.doubt.narrow(ld.pos().Prepared, ld.cfg.Observer.LeasesInDoubt)
 		return
 	}
-	if Frozen(ld.pos()) != 0 && !ld.cfg.Mutants.FrozenLeaseTerm {
+	if Frozen(ld.pos()) != 0 {
 		return // the merged region may use this term too, and would accept its expiries (M8)
 	}
 	ld.ev.leases.begin(ld.role.Term)
-	if !ld.cfg.Mutants.LeaseNoDoubt {
-		ld.ev.leases.doubt.set(ld.pos().Prepared, ld.cfg.Observer.LeasesInDoubt)
-	}
+	ld.ev.leases.doubt.set(ld.pos().Prepared, ld.cfg.Observer.LeasesInDoubt)
 	if f := ld.cfg.Observer.LeaseTerm; f != nil {
 		f(ld.role.Term)
 	}
@@ -70,11 +68,7 @@ func (ld *leader) withKeys(spans []regionpb.LockSpan) ([]regionpb.LockSpan, []re
 		size += len(keys[i].Key)
 	}
 	if len(keys) >= most || size > bytesMax {
-		all := regionpb.LockSpan{Exclusive: true}
-		if ld.cfg.Mutants.NoLockEscalation {
-			all.Span.End = []byte{0}
-		}
-		return append(slices.Clip(spans), all), nil
+		return append(slices.Clip(spans), regionpb.LockSpan{Exclusive: true}), nil
 	}
 	return out, keys
 }

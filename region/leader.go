@@ -38,7 +38,6 @@ type leader struct {
 	ev       evaluator
 	locks    lockTable
 	inflight inflight
-	held     *heldProposal // only with the mutant Forward
 
 	sealed    uint64   // the highest item that any entry of the log seals
 	idleTicks int      // since the last proposal
@@ -102,7 +101,6 @@ func (ld *leader) accept(m *mail) {
 
 // work is the leader's part of a turn. It returns true if it stopped at its budget.
 func (ld *leader) work(h raftstore.Handle, ticks int) (again bool, err error) {
-	ld.proposeHeld(h)
 	if !ld.mayEvaluate(h) {
 		return false, nil
 	}
@@ -130,7 +128,7 @@ func (ld *leader) mayEvaluate(h raftstore.Handle) bool {
 	if open, ok := h.Leading(); !ok || open != ld.role.Open || h.Term() != ld.role.Term {
 		return false // the role has changed; Update will say so
 	}
-	return ld.pos().Index >= ld.role.Open || ld.cfg.Mutants.EvalEarly
+	return ld.pos().Index >= ld.role.Open
 }
 
 // setRole follows Raft's role. Refusals name the store leader. Proposals stay, because they may still commit (E6).
@@ -169,9 +167,6 @@ func (ld *leader) abandonProposals() {
 func (ld *leader) stop() {
 	ld.peers.Stop()
 	ld.abandonProposals()
-	if ld.held != nil {
-		ld.held.p.fail(regionpb.ErrorOf(regionpb.Unknown))
-	}
 }
 
 func (ld *leader) idle() bool {
@@ -212,7 +207,7 @@ func (ld *leader) itemApplied() { ld.locks.ended++ }
 // fenceRaised drops the overlay and the locks that are not prepared, so that nothing builds on void entries (F3).
 func (ld *leader) fenceRaised(prepared []regionpb.Prepared) {
 	ld.ov.reset()
-	ld.locks.fence(prepared, ld.cfg.Mutants.FenceKeepsLocks)
+	ld.locks.fence(prepared)
 }
 
 func (ld *leader) attemptPrepared(id pdpb.AttemptID) {
@@ -232,9 +227,6 @@ func (ld *leader) sweepBegins(commits []pdpb.Decision) {
 // splitApplied ends the split's lock, and refuses all waiters, whose keys may be the other region's now.
 func (ld *leader) splitApplied(child pdpb.RegionID, left *pdpb.Descriptor) {
 	ld.locks.release(pdpb.AttemptID(child))
-	if ld.cfg.Mutants.SplitLocksStay {
-		return
-	}
 	for _, w := range ld.locks.takeWaiting() {
 		w.reply(regionpb.LockGrant{}, &regionpb.Error{Code: regionpb.EpochMismatch, Descriptor: left})
 	}

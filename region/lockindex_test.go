@@ -25,7 +25,7 @@ func TestLockIndex(t *testing.T) {
 			table.end()
 			table.begin(1, []regionpb.Prepared{{Attempt: id, Locks: spans}}, &TinyLimits)
 		case 1:
-			table.fence([]regionpb.Prepared{{Attempt: id - 1}}, false)
+			table.fence([]regionpb.Prepared{{Attempt: id - 1}})
 		case 2, 3, 4:
 			table.tick(4, true, &TinyLimits)
 		case 5, 6, 7, 8, 9, 10:

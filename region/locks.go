@@ -118,12 +118,9 @@ func (t *lockTable) end() (waiting []*lock) {
 }
 
 // fence drops what is not prepared: it was read, or would be prepared, under an older fence, and
-// what is in flight is void (F3). keepGranted is the mutant that keeps what is only granted.
-func (t *lockTable) fence(prepared []regionpb.Prepared, keepGranted bool) {
+// what is in flight is void (F3).
+func (t *lockTable) fence(prepared []regionpb.Prepared) {
 	t.drop(func(l *lock) bool {
-		if keepGranted && l.state == lockGranted {
-			return false
-		}
 		return !slices.ContainsFunc(prepared, func(p regionpb.Prepared) bool { return p.Attempt == l.attempt })
 	})
 }
@@ -161,8 +158,6 @@ type grantRules struct {
 	// goesFirst says that a command that has waited long, maybe for another attempt, must go before
 	// the n-th waiter.
 	goesFirst func(spans []regionpb.LockSpan, n int) bool
-	// anyAge is the mutant without an order among those that wait.
-	anyAge bool
 }
 
 // grant returns the waiters that got their locks, and those that left: because they must not wait for
@@ -176,15 +171,12 @@ func (t *lockTable) grant(rules grantRules) (granted, refused []*lock) {
 			refused = append(refused, w)
 			continue
 		}
-		spans, older := w.spans, i
+		spans := w.spans
 		var keys []regionpb.Attachment
-		if rules.anyAge {
-			older = 0
-		}
-		others := t.inFront(spans, older) || w.whole && len(t.held)+older > 0 // and the keys of its leases need not be looked up
+		others := t.inFront(spans, i) || w.whole && len(t.held)+i > 0 // and the keys of its leases need not be looked up
 		if !others {
 			spans, keys = rules.withKeys(spans)
-			others = len(spans) > len(w.spans) && t.inFront(spans[len(w.spans):], older) || rules.goesFirst(spans, i)
+			others = len(spans) > len(w.spans) && t.inFront(spans[len(w.spans):], i) || rules.goesFirst(spans, i)
 			if len(spans) > len(w.spans) && escalated(spans) {
 				w.spans, w.set = spans, newSpanSet(spans) // so that writes yield to it while it waits
 			}

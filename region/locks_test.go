@@ -81,7 +81,7 @@ func TestLocks(t *testing.T) {
 			case "cancel":
 				table.cancel(attempt("t"))
 			case "fence":
-				table.fence([]regionpb.Prepared{{Attempt: attempt("prepared")}}, false)
+				table.fence([]regionpb.Prepared{{Attempt: attempt("prepared")}})
 			case "tick":
 				late, orphans := table.tick(int(attempt("n")), true, &lim)
 				for _, l := range late {

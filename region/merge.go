@@ -65,15 +65,13 @@ func (ld *leader) proposeFreeze(h raftstore.Handle, l *lock) {
 
 // applyFreeze keeps a replica from counting as a copy until it has flushed the freeze at index (M5).
 func (a *applier) applyFreeze(index uint64) {
-	if !a.cfg.Mutants.FreezeUnflushed {
-		a.splitIndex = index
-		a.mustFlush = index
-	}
+	a.splitIndex = index
+	a.mustFlush = index
 }
 
 // Merge writes the state of the region that replaces two frozen ones into a batch, and returns its position (M6).
 // The caller must know that their attempt committed. No key moves: all regions of a store share its engine.
-func Merge(state mvcc.Reader, batch mvcc.Batch, left, right *Position, m *Mutants) (Position, error) {
+func Merge(state mvcc.Reader, batch mvcc.Batch, left, right *Position) (Position, error) {
 	attempt := Frozen(left)
 	if attempt == 0 || Frozen(right) != attempt || !left.Descriptor.Precedes(&right.Descriptor) {
 		return Position{}, fmt.Errorf("%w: regions %d (%v) and %d (%v) are not frozen for one merge", ErrDiverged, left.Descriptor.ID, left, right.Descriptor.ID, right)
@@ -81,13 +79,8 @@ func Merge(state mvcc.Reader, batch mvcc.Batch, left, right *Position, m *Mutant
 	d := left.Descriptor.Merge(&right.Descriptor, pdpb.RegionID(attempt), max(left.UptoTerm, right.UptoTerm))
 	p := InitialPosition(d, max(left.Revision, right.Revision))
 	p.Cut, p.Fence, p.Floor = max(left.Cut, right.Cut), max(left.Fence, right.Fence), max(left.Floor, right.Floor)
-	if m.MergeLowerFloor {
-		p.Floor = min(left.Floor, right.Floor)
-	}
-	if !m.MergeKeepsRegistrations {
-		if err := dropRegistrations(state, batch, d.Span); err != nil {
-			return Position{}, fmt.Errorf("failed to delete the lease registrations of region %d: %w", d.ID, err)
-		}
+	if err := dropRegistrations(state, batch, d.Span); err != nil {
+		return Position{}, fmt.Errorf("failed to delete the lease registrations of region %d: %w", d.ID, err)
 	}
 	return p, batch.SetPosition(uint64(d.ID), p.Append(nil))
 }

@@ -46,7 +46,7 @@ func (r *Replica) Addresses() []raftstore.Address {
 // flush, so it is requested here.
 func (r *Replica) ReplicaState() (applied uint64, flushed bool) {
 	s := r.reader.status()
-	applied, flushed = s.index, s.mustFlush <= r.mailbox.durableIndex() || r.cfg.Mutants.MoveUnflushed
+	applied, flushed = s.index, s.mustFlush <= r.mailbox.durableIndex()
 	if !flushed && r.cfg.Flush != nil {
 		r.cfg.Flush()
 	}
@@ -63,19 +63,18 @@ func (a *applier) peerState() reconfig.State {
 
 // servePeers runs configuration changes, and paces writes by the followers' progress.
 func (ld *leader) servePeers(h raftstore.Handle, state reconfig.State) {
-	splitting := !ld.cfg.Mutants.SplitDuringChange &&
-		slices.ContainsFunc(ld.inflight.list, func(p *proposal) bool { return p.split != nil })
+	splitting := slices.ContainsFunc(ld.inflight.list, func(p *proposal) bool { return p.split != nil })
 	freezing := slices.ContainsFunc(ld.locks.held, func(l *lock) bool { return l.freeze != nil })
 	state.Busy = state.Busy || freezing || splitting || ld.locks.pinned()
 	ld.peers.Work(h, state)
-	if !ld.cfg.Mutants.NoPacing && ld.pacer.Work(h, state, ld.clock) {
+	if ld.pacer.Work(h, state, ld.clock) {
 		ld.cfg.Wake()
 	}
 }
 
 // changingPeers reports whether a configuration change is under way, for which a split or a freeze must wait.
 func (ld *leader) changingPeers() bool {
-	return (ld.peers.Changing() || ld.pos().Descriptor.Joint()) && !ld.cfg.Mutants.SplitDuringChange
+	return ld.peers.Changing() || ld.pos().Descriptor.Joint()
 }
 
 // summarisePeers completes the summary of a configuration change.
@@ -85,9 +84,7 @@ func (in *Intake) summarisePeers(info entryInfo, e *raftpb.Entry) (entryInfo, er
 		return info, fmt.Errorf("entry %d of region %d: %w", info.index, in.desc.ID, err)
 	}
 	info.silent, info.peers = false, &d
-	if !in.mut.UnreportedPeers {
-		info.facts = []pdpb.Fact{{Index: info.index, Peers: &d}}
-	}
+	info.facts = []pdpb.Fact{{Index: info.index, Peers: &d}}
 	in.keep(&info, e.GetData())
 	return info, nil
 }

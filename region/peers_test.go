@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/internal/raftid"
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/mvcc/mvccmem"
 	"braid/pd/pdpb"
@@ -26,9 +27,9 @@ type peersHarness struct {
 	facts []pdpb.Fact // that pd has ordered
 }
 
-func newPeersHarness(m Mutants) *peersHarness {
+func newPeersHarness() *peersHarness {
 	h := newHost(1, testDesc, nil)
-	h.cfg.Mutants, h.cfg.Flush, h.cfg.Snapshots = m, func() {}, memSnapshots{h, new([]*mvccmem.SpanState)}
+	h.cfg.Flush, h.cfg.Snapshots = func() {}, memSnapshots{h, new([]*mvccmem.SpanState)}
 	h.start(testDesc.ID)
 	h.lead(6)
 	h.commit(h.log.LastIndex())
@@ -99,7 +100,7 @@ func (p *peersHarness) split() *error {
 // effect even when a fence voids its neighbours (G1).
 func TestPeerChangeIsOrdered(t *testing.T) {
 	for fence, revision := range []mvcc.Revision{3, 1} {
-		p := newPeersHarness(Mutants{})
+		p := newPeersHarness()
 		var writes []error
 		p.h.r.Write(&Write{Txn: putTxn("b", "1"), Reply: reply(&writes)})
 		result := p.change(pdpb.AddLearner, 0xd, 0)
@@ -119,7 +120,7 @@ func TestPeerChangeIsOrdered(t *testing.T) {
 
 // The record of the committed order takes an item that it was not told of for a hole.
 func TestObserverSeesItemWithOnlyAPeerChange(t *testing.T) {
-	p := newPeersHarness(Mutants{})
+	p := newPeersHarness()
 	var index, item uint64
 	p.h.r.cfg.Observer.Reconfigured = func(i uint64, it *pdpb.Item) { index, item = i, it.N }
 	p.change(pdpb.AddLearner, 0xd, 0)
@@ -130,7 +131,7 @@ func TestObserverSeesItemWithOnlyAPeerChange(t *testing.T) {
 }
 
 func TestJointConfigurationSurvivesRestart(t *testing.T) {
-	p := newPeersHarness(Mutants{})
+	p := newPeersHarness()
 	p.change(pdpb.AddLearner, 0xd, 0)
 	p.cut()
 	p.change(pdpb.EnterJoint, 0xd, 0xc)
@@ -156,11 +157,11 @@ func TestSplitsAndPeerChanges(t *testing.T) {
 		return errors.As(*err, &e) && e.Code == regionpb.LockLost
 	}
 	for _, test := range []struct {
-		name    string
-		without Mutants
-		holds   func(*peersHarness) bool
+		name   string
+		mutant string
+		holds  func(*peersHarness) bool
 	}{
-		{"pd and the child agree on the learners", Mutants{UnreportedPeers: true}, func(p *peersHarness) bool {
+		{"pd and the child agree on the learners", "unreportedpeers", func(p *peersHarness) bool {
 			p.change(pdpb.AddLearner, 0xd, 0)
 			p.cut()
 			p.split()
@@ -170,20 +171,20 @@ func TestSplitsAndPeerChanges(t *testing.T) {
 			must(err)
 			return len(p.facts) == 2 && reflect.DeepEqual(p.facts[0].Peers.Peers, child.Descriptor.Peers)
 		}},
-		{"no split behind a change", Mutants{SplitDuringChange: true}, func(p *peersHarness) bool {
+		{"no split behind a change", "splitduringchange", func(p *peersHarness) bool {
 			p.change(pdpb.AddLearner, 0xd, 0)
 			return refused(p.split())
 		}},
-		{"no split while joint", Mutants{SplitDuringChange: true}, func(p *peersHarness) bool {
+		{"no split while joint", "splitduringchange", func(p *peersHarness) bool {
 			p.change(pdpb.EnterJoint, 0, 0xc)
 			p.cut()
 			return refused(p.split())
 		}},
-		{"no change behind a split", Mutants{SplitDuringChange: true}, func(p *peersHarness) bool {
+		{"no change behind a split", "splitduringchange", func(p *peersHarness) bool {
 			p.split()
 			return errors.Is(*p.change(pdpb.AddLearner, 0xd, 0), reconfig.ErrBusy)
 		}},
-		{"no change or snapshot until a split is flushed", Mutants{MoveUnflushed: true}, func(p *peersHarness) bool {
+		{"no change or snapshot until a split is flushed", "moveunflushed", func(p *peersHarness) bool {
 			p.split()
 			p.cut()
 			early := *p.change(pdpb.AddLearner, 0xd, 0)
@@ -197,12 +198,11 @@ func TestSplitsAndPeerChanges(t *testing.T) {
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			if !test.holds(newPeersHarness(Mutants{})) {
-				t.Error("fails with the rule")
-			}
-			if test.holds(newPeersHarness(test.without)) {
-				t.Error("passes without the rule")
-			}
+			mutant.Compare(t, test.mutant, func(t *testing.T, mutated bool) {
+				if holds := test.holds(newPeersHarness()); holds == mutated {
+					t.Errorf("the rule holds: %t", holds)
+				}
+			})
 		})
 	}
 }

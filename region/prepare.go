@@ -112,9 +112,6 @@ func (ld *leader) refuseTxns(err *regionpb.Error) {
 func (ld *leader) serveTxns(h raftstore.Handle, ticks int) {
 	if ld.locks.term != ld.role.Term {
 		ld.locks.begin(ld.role.Term, ld.pos().Prepared, ld.lim)
-		if l := ld.locks.find(Frozen(ld.pos())); l != nil && ld.cfg.Mutants.FreezeEndsWithTerm {
-			l.whole = false
-		}
 	}
 	if ld.locks.empty() && len(ld.txns) == 0 {
 		return
@@ -145,7 +142,7 @@ func (ld *leader) serveTxns(h raftstore.Handle, ticks int) {
 				ld.txns = append(ld.txns, *q)
 			}
 		case q.split != nil:
-			ld.takeSplit(h, q.split)
+			ld.takeSplit(q.split)
 		case q.freeze != nil:
 			ld.takeFreeze(q.freeze)
 		case q.renew != 0:
@@ -176,11 +173,7 @@ func (ld *leader) serveTxns(h raftstore.Handle, ticks int) {
 // grantLocks serves the waiting lock requests, and returns the prepares of the direct ones.
 func (ld *leader) grantLocks(h raftstore.Handle) (prepares []*Prepare) {
 	ld.ev.left = ld.lim.TurnKeysMax
-	fence := ld.fence()
-	if ld.cfg.Mutants.NoLockFenceCheck {
-		fence = 0
-	}
-	granted, refused := ld.locks.grant(grantRules{fence: fence, withKeys: ld.withKeys, quiet: ld.inflight.empty(), inFlight: ld.inFlight, goesFirst: ld.goesFirst, anyAge: ld.cfg.Mutants.LocksAnyAge})
+	granted, refused := ld.locks.grant(grantRules{fence: ld.fence(), withKeys: ld.withKeys, quiet: ld.inflight.empty(), inFlight: ld.inFlight, goesFirst: ld.goesFirst})
 	for _, l := range refused {
 		l.reply(regionpb.LockGrant{}, regionpb.ErrorOf(l.refused))
 	}
@@ -194,7 +187,7 @@ func (ld *leader) grantLocks(h raftstore.Handle) (prepares []*Prepare) {
 			continue
 		}
 		for i := range l.spans {
-			if l.spans[i].Exclusive && !ld.cfg.Mutants.LeaseTokensStay {
+			if l.spans[i].Exclusive {
 				ld.ev.leases.revokeToken(l.spans[i].Lease)
 			}
 		}
@@ -214,7 +207,7 @@ func (ld *leader) grantLocks(h raftstore.Handle) (prepares []*Prepare) {
 }
 
 func (ld *leader) takeLock(q *Lock) {
-	if q.Term != 0 && q.Term != ld.role.Term && !ld.cfg.Mutants.LeaseAnyTerm {
+	if q.Term != 0 && q.Term != ld.role.Term {
 		q.Reply(regionpb.LockGrant{}, regionpb.ErrorOf(regionpb.LeaseTermOver))
 		return
 	}
@@ -299,11 +292,8 @@ func (ld *leader) aged(w *Write) bool { return ld.clock-w.since > ld.lim.StandBa
 
 // waitersBefore returns how many of the waiters for locks go before a write.
 func (ld *leader) waitersBefore(w *Write) int {
-	switch {
-	case !ld.aged(w):
+	if !ld.aged(w) {
 		return len(ld.locks.waiting)
-	case ld.cfg.Mutants.AgedGoFirst:
-		return 0
 	}
 	return ld.locks.before(w.since)
 }
@@ -314,9 +304,6 @@ func (ld *leader) blocked(w *Write) bool {
 		return false
 	}
 	spans := w.spans()
-	if ld.cfg.Mutants.LeaseNoLock && w.Txn != nil {
-		spans = slices.DeleteFunc(slices.Clone(spans), func(s regionpb.LockSpan) bool { return s.Lease != 0 })
-	}
 	if w.Lease != nil && w.Lease.Op == regionpb.LeaseRevoke {
 		// Which keys it deletes may change while it waits.
 		spans, _ = ld.withKeys(spans)
@@ -327,7 +314,7 @@ func (ld *leader) blocked(w *Write) bool {
 // proposePrepares puts the first of some prepares into one entry and proposes it in the same step.
 // It returns how many it has proposed or refused, which is 0 if nothing can be proposed now.
 func (ld *leader) proposePrepares(h raftstore.Handle, list []*Prepare) (taken int) {
-	if ld.full() || ld.held != nil {
+	if ld.full() {
 		return 0
 	}
 	p := &proposal{index: h.LastIndex() + 1, term: ld.role.Term}
@@ -343,9 +330,6 @@ func (ld *leader) proposePrepares(h raftstore.Handle, list []*Prepare) (taken in
 		}
 		taken++
 		l := ld.locks.find(cmp.Or(q.Request.LockedAs, q.Request.Attempt))
-		if m := &ld.cfg.Mutants; (m.NoLockCheck || m.RenameAnyLock && q.Request.LockedAs != 0) && (l == nil || l.id != q.Request.Lock) {
-			l = &lock{attempt: q.Request.Attempt, id: q.Request.Lock, state: lockGranted}
-		}
 		// The coordinator's reads are still valid only if it has held the lock ever since (T1).
 		if l == nil || l.state != lockGranted || l.id != q.Request.Lock {
 			q.Reply(0, regionpb.ErrorOf(regionpb.LockLost))

@@ -20,7 +20,7 @@ func (ld *leader) proposeQueue(h raftstore.Handle) (again bool, err error) {
 		}
 	}
 	ld.ev.left = ld.lim.TurnKeysMax
-	for n := 0; len(ld.queue) > 0 && !ld.full() && !ld.gathering() && ld.held == nil; n++ {
+	for n := 0; len(ld.queue) > 0 && !ld.full() && !ld.gathering(); n++ {
 		if ld.pacer.Holds(h.LastIndex(), ld.clock-ld.queue[0].since) {
 			break
 		}
@@ -146,15 +146,6 @@ func (ld *leader) beginEvaluation() {
 // propose appends an entry to the log, at the index and term in its header. It returns false if Raft dropped it.
 func (ld *leader) propose(h raftstore.Handle, p *proposal, e *regionpb.Entry) bool {
 	data := e.Encode()
-	if ld.cfg.Mutants.Forward {
-		ld.ov.commit(p.index)
-		if len(e.Seals) > 0 {
-			ld.sealed = e.Seals[len(e.Seals)-1].N
-		}
-		ld.held = &heldProposal{p: p, data: data}
-		ld.cfg.Wake()
-		return true
-	}
 	index, term, err := h.Propose(data)
 	if err != nil {
 		if !errors.Is(err, raftstore.ErrDropped) {
@@ -186,37 +177,13 @@ func (ld *leader) sealIdle(h raftstore.Handle) {
 	if ld.log.OrdersItself() {
 		return // pd keeps no items for it
 	}
-	for ld.held == nil && ld.idleTicks >= ld.lim.SealDelayTicks && ld.sealed < ld.pos().Item {
+	for ld.idleTicks >= ld.lim.SealDelayTicks && ld.sealed < ld.pos().Item {
 		p := &proposal{index: h.LastIndex() + 1, term: ld.role.Term}
 		e := regionpb.Entry{Term: p.term, Index: p.index, Fence: ld.fence(), Seals: ld.nextSeals()}
 		if len(e.Seals) == 0 || !ld.propose(h, p, &e) {
 			return
 		}
 		ld.counters.seals++
-	}
-}
-
-// heldProposal is an entry that the mutant Forward proposes a turn after it was evaluated.
-type heldProposal struct {
-	p    *proposal
-	data []byte
-}
-
-func (ld *leader) proposeHeld(h raftstore.Handle) {
-	if ld.held == nil {
-		return
-	}
-	held := ld.held
-	ld.held = nil
-	index, term, err := h.Propose(held.data)
-	if err != nil {
-		held.p.fail(regionpb.ErrorOf(regionpb.Unknown))
-		ld.sealed = ld.log.SealedInLog()
-		return
-	}
-	held.p.index, held.p.term = index, term
-	if len(held.p.cmds) > 0 || held.p.split != nil {
-		ld.inflight.push(held.p)
 	}
 }
 

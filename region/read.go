@@ -63,7 +63,7 @@ func (r *reader) readNow(req *regionpb.ReadRequest, done <-chan struct{}) (*regi
 	lost, floor := r.mu.checkOwner(req.Span), r.mu.applied.Floor
 	r.mu.Unlock()
 	// The span may have been discarded during the read (X4).
-	if lost != nil && !r.cfg.Mutants.NoOwnerRecheck {
+	if lost != nil {
 		return nil, lost
 	}
 	if errors.Is(err, mvcc.ErrCorrupt) && peers > 1 {

@@ -150,14 +150,13 @@ func (a *ReadAhead) Read() {
 
 // Finish lets the request go on. It must be called exactly once, and does not block.
 func (a *ReadAhead) Finish() {
-	m := a.m
 	for i := range a.keys {
 		if k := &a.keys[i]; k.read && k.reserved.ticket != 0 {
-			a.term.fill(k.reserved, &k.version, m.cfg.Mutants.AheadUnreserved)
+			a.term.fill(k.reserved, &k.version)
 		}
 	}
 	a.finished.Store(true)
-	m.finishAhead(a)
+	a.m.finishAhead(a)
 }
 
 // running is false for nil.
@@ -171,7 +170,7 @@ func (e *evaluator) readEarlier(key []byte) (pending, bool) {
 	}
 	p, ok := e.recent.get(key)
 	p.value = k.version.Value
-	return p, ok && (p.mod.rev == k.version.Mod && p.version == k.version.Version || e.ahead.m.cfg.Mutants.AheadAnyValue)
+	return p, ok && p.mod.rev == k.version.Mod && p.version == k.version.Version
 }
 
 // readNewest reads a key's newest version, which is zero if there is none.

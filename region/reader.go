@@ -159,7 +159,7 @@ func (r *reader) ResolvedThrough(cut pdpb.Cut) bool {
 // already, or the stream has reached the cut and the newest item that it has delivered is applied (S2).
 func (r *reader) completeFor(req *regionpb.ReadRequest) bool {
 	r.mu.Lock()
-	through, item, held := r.mu.through, r.mu.applied.Item, r.mu.wanted-1
+	through, item := r.mu.through, r.mu.applied.Item
 	r.mu.Unlock()
 	if req.Cut <= through {
 		return true
@@ -167,13 +167,7 @@ func (r *reader) completeFor(req *regionpb.ReadRequest) bool {
 	if r.cfg.Order == nil {
 		return false
 	}
-	if m := r.cfg.Mutants.StoreMark; m != nil {
-		return m().Cut >= req.Cut && item >= held
-	}
 	mark, newest, ok := r.cfg.Order.State(r.id)
-	if r.cfg.Mutants.LRevision {
-		return ok && mark.Rev >= req.Rev && item >= newest
-	}
 	return ok && mark.Cut >= req.Cut && item >= newest
 }
 

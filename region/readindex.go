@@ -141,9 +141,5 @@ func (r *Replica) serveReadIndex(h raftstore.Handle, ticks int) {
 	ri.seq++
 	ri.age, ri.term = 0, term
 	ri.ctx = readIndexContext(r.cfg.Replica, r.cfg.Life, ri.seq)
-	if r.cfg.Mutants.NoReadQuorum && r.role.Leading {
-		ri.answered([]raft.ReadState{{RequestCtx: ri.ctx}})
-		return
-	}
 	h.ReadIndex(ri.ctx)
 }

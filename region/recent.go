@@ -170,11 +170,11 @@ func (t recentTerm) reserve(key []byte) reservation {
 }
 
 // fill remembers what was read under a reservation, if that still stands. A zero version says that the key does not
-// exist. unchecked is the mutant that ignores the reservation.
-func (t recentTerm) fill(r reservation, v *mvcc.Version, unchecked bool) {
+// exist.
+func (t recentTerm) fill(r reservation, v *mvcc.Version) {
 	set, lock := t.table.find(r.hash)
 	defer lock.Unlock()
-	if i := set.index(r.hash); i >= 0 && set[i].ticket == r.ticket || unchecked {
+	if i := set.index(r.hash); i >= 0 && set[i].ticket == r.ticket {
 		set.put(t.entry(r.hash, v))
 	}
 }

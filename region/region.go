@@ -33,7 +33,6 @@ import (
 	"braid/internal/stage"
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/raftstore/reconfig"
 	"braid/region/regionpb"
 )
 
@@ -151,79 +150,6 @@ type Observer struct {
 	Mismatch func(error)
 }
 
-// Mutants drop one rule each, on purpose, so that tests can show that its absence is noticed.
-// The zero value drops none.
-type Mutants struct {
-	EvalEarly        bool // E2: evaluate before the entry that opens the term is applied
-	RecentStays      bool // E2: a leader believes what it remembers of its earlier terms
-	Forward          bool // E1: propose at the next call instead of in one step, and take entries meant for another place
-	CommitFromItem   bool // O1: apply an item by its index alone
-	SealUncommitted  bool // P4: report seals that are not committed
-	FromIdx          bool // P2: the report begins at the applied index instead of the last item's up-to
-	SealPing         bool // O2: entries that only seal are reported and ordered
-	NoSealReload     bool // O4: a seal that did not fit is not read from the log again
-	NoReadQuorum     bool // S1: a leader answers ReadIndex without asking a quorum
-	PositionNoMeta   bool // D1: the position lacks the placement machine's state
-	LeaseAnyTerm     bool // L5: an expiry decided in one term is accepted in another
-	LeaseNoDoubt     bool // L5: a new leader renews a lease whose expiry is prepared
-	LRevision        bool // S1: complete when the mark's revision reaches the wanted one, whatever its cut
-	NoFence          bool // F2: entries with a lower stamp are applied
-	SnapNoCum        bool // D1: snapshots do not carry the cumulative count
-	NoLockCheck      bool // T1: prepare without the lock
-	AgedGoFirst      bool // T5: a command that has waited long goes before attempts that have waited longer
-	LocksAnyAge      bool // T5: a lock is granted past older attempts that wait for its keys
-	SnapNoPrepared   bool // D1: snapshots do not carry what is prepared
-	NoFenceCheck     bool // F5: what was permitted under an old fence is evaluated
-	NoLockFenceCheck bool // F5: and gets its locks
-	FenceKeepsLocks  bool // F3: a raised fence leaves locks that are not prepared
-	DecisionsFirst   bool // P3: decisions take effect before the entries of their item
-	SnapFloorLate    bool // C1: readers hear of a snapshot's floor after they see its state
-	LocalOrdinals    bool // R1: each region numbers its events of a transaction by itself
-	FactsAsLevel     bool // P2: every report lists what is prepared
-	NoSplitFence     bool // E3: a split waits for nobody, and nobody for it
-	SplitLocksStay   bool // I9: whoever waits for a lock gets it after a split, of whatever it was for
-	SplitLeasesStay  bool // L1: records do not learn of keys that are in another region since a split
-	LeaseOneSpan     bool // L1: a record names only the region that registered last
-	LeaseNoLock      bool // L2: puts do not lock their leases
-	LeaseTokensStay  bool // L3: an end that locks a lease does not take tokens back
-	LeaseAttachFirst bool // L3: keys are attached before the region is registered
-	TruncApplied     bool // D6: truncate to the applied position instead of the flushed one
-	NoOwnerRecheck   bool // X4: a read checks ownership only before it starts
-
-	AheadUnreserved bool // E7: metadata that was read ahead is cached although its key has changed since
-	AheadAnyValue   bool // E7: a value that was read ahead counts for whatever version is the newest
-
-	DirectNoFallback   bool // T7: a participant whose compare fails prepares nevertheless
-	DirectAnySpans     bool // L13: the record's region does not check that all registered spans take part
-	DirectAnyLease     bool // L14: the record's region prepares although the lease does not exist
-	DirectHomeKeys     bool // L13: the record's region prepares although it has keys of the lease too
-	NoLockEscalation   bool // T8: the keys of a large lease are not locked
-	SweepFromStart     bool // T9: an interrupted sweep ignores its cursor
-	SweepResolvesEarly bool // T9: a revision is readable during its sweep
-	SweepUnannounced   bool // T9: watchers are not sent to history
-	SweepKeepsCounts   bool // S7: cached key counts survive a large delete
-	RenameAnyLock      bool // T10: a prepare under a new id needs no lock
-
-	FateFromLog bool // Y6: a replica takes its whole log for committed when it is asked about an entry
-
-	DropSeed     bool // V3: the position of the conversion lacks pd's first state
-	LateCommands bool // V3: commands of the placement machine take effect after the conversion
-
-	FreezeUnflushed         bool // M5: a replica counts as a copy before it has flushed its freeze
-	FreezeEndsWithTerm      bool // M5: a new leader of a frozen region takes writes
-	MergeLowerFloor         bool // M6: a merged region gets the lower compaction revision of the two
-	FrozenLeaseTerm         bool // M8: a leader that is elected while frozen runs lease timers
-	MergeKeepsRegistrations bool // M8: a merged region keeps the lease registrations of the two
-
-	UnreportedPeers   bool // G1: pd does not hear of configuration changes
-	SplitDuringChange bool // G2: splits and configuration changes do not exclude each other
-	MoveUnflushed     bool // G2: peers change before the last split is flushed
-	NoPacing          bool // Z4: a leader ignores how far its followers have applied
-	Reconfig          reconfig.Mutants
-	// StoreMark replaces S2's mark per region by one for the store: the newest of any region.
-	StoreMark func() pdpb.Mark
-}
-
 // ErrStopped is returned to what waits in a replica that is stopped.
 var ErrStopped = regionpb.ErrorOf(regionpb.Stopped)
 
@@ -306,7 +232,6 @@ type Config struct {
 	SharedFsync func() bool
 	Snapshots   SnapshotBackend // optional: without it the group sends and takes no snapshots
 	Observer    Observer        // optional
-	Mutants     Mutants         // test hook
 }
 
 func (c *Config) sharesFsync() bool { return c.SharedFsync != nil && c.SharedFsync() }

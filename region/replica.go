@@ -50,7 +50,7 @@ func NewReplica(cfg Config) (*Replica, error) {
 		return nil, fmt.Errorf("region %d: exactly one of Order and Orderer is needed", id)
 	}
 	cfg.Limits = cfg.Limits.withDefaults()
-	r := &Replica{cfg: cfg, id: id, peers: reconfig.NewDriver(cfg.Wake, cfg.Mutants.Reconfig)}
+	r := &Replica{cfg: cfg, id: id, peers: reconfig.NewDriver(cfg.Wake)}
 	counts := cfg.Tallies.newIndex()
 	r.reader = newReader(&r.cfg, counts)
 	r.mailbox = newMailbox(&r.cfg)
@@ -193,9 +193,6 @@ func (r *Replica) setRole(role raftstore.Role) {
 	r.leader.setRole(role, leader)
 	if beginsTerm(was, role) {
 		r.useRecent(r.cfg.Recent.begin())
-		if r.cfg.Mutants.RecentStays {
-			r.useRecent(recentTerm{table: r.cfg.Recent})
-		}
 	}
 	r.readIdx.roleChanged()
 	r.publishLeader()
@@ -235,9 +232,6 @@ func (r *Replica) fail(err error) {
 
 // truncate lets the log forget what the engine holds durably (D6). The log itself keeps what followers still need.
 func (r *Replica) truncate(h raftstore.Handle, durable uint64) {
-	if r.cfg.Mutants.TruncApplied {
-		durable = r.applier.position().Index
-	}
 	// An item may have proved a commit of which Raft has not heard yet.
 	if to := min(durable, h.Committed()); to > r.truncated && to >= h.FirstIndex() {
 		r.truncated = to

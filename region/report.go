@@ -64,12 +64,6 @@ func (in *Intake) Report() (rep pdpb.Report, changed bool) {
 	}
 	rep = in.rep
 	rep.Runs, rep.Facts = slices.Clone(in.rep.Runs), slices.Clone(in.rep.Facts)
-	if in.mut.FromIdx {
-		rep.From = in.index
-	}
-	if in.mut.SealUncommitted {
-		rep.Sealed = max(rep.Sealed, in.SealedInLog())
-	}
 	key := reportKey{rep.Upto, rep.UptoTerm, rep.Sealed}
 	changed = key != in.last
 	in.last = key

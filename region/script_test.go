@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -48,7 +49,12 @@ import (
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		s := &script{t: t}
-		datadriven.RunTest(t, path, s.run)
+		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+			if d.Cmd == "new" {
+				mutant.Set(t, word(d, "mut"))
+			}
+			return s.run(t, d)
+		})
 	})
 }
 
@@ -327,23 +333,6 @@ func (s *script) make(d *datadriven.TestData) {
 			c.Limits.SealDelayTicks = 2
 			shared := has(d, "shared")
 			c.SharedFsync = func() bool { return shared }
-			switch word(d, "mut") {
-			case "":
-			case "evalearly":
-				c.Mutants.EvalEarly = true
-			case "commitfromitem":
-				c.Mutants.CommitFromItem = true
-			case "sealuncommitted":
-				c.Mutants.SealUncommitted = true
-			case "fromidx":
-				c.Mutants.FromIdx = true
-			case "sealping":
-				c.Mutants.SealPing = true
-			case "nofence":
-				c.Mutants.NoFence = true
-			default:
-				s.t.Fatalf("no mutant %s", word(d, "mut"))
-			}
 		})
 	}
 	s.o = newFakeOrder(&testDesc)

@@ -31,7 +31,7 @@ func (in *Intake) droppedSeal() (index uint64, ok bool) {
 // reloadSeals reads the next items from the log if they did not fit when their seals were
 // appended. pd forgets sealed items, so the log may hold the only copy (O4).
 func (a *applier) reloadSeals(h raftstore.Handle) error {
-	if h == nil || a.cfg.Mutants.NoSealReload {
+	if h == nil {
 		return nil // a detached apply cannot read the log; Work follows it
 	}
 	from, ok := a.in.droppedSeal()

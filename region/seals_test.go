@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 )
 
@@ -15,15 +16,17 @@ func TestDroppedSealsAreReloaded(t *testing.T) {
 	const puts = 100
 	for _, c := range []struct {
 		name   string
+		mutant string
 		change func(*Config)
 		want   mvcc.Revision
 	}{
-		{"four items", func(*Config) {}, 1 + puts},
-		{"one item", func(c *Config) { c.Limits.ItemsMax = 1 }, 1 + puts},
-		{"detached apply", func(c *Config) { c.Stalled = func() bool { return true } }, 1 + puts},
-		{"without the rule", func(c *Config) { c.Mutants.NoSealReload = true }, 1 + 4},
+		{"four items", "", func(*Config) {}, 1 + puts},
+		{"one item", "", func(c *Config) { c.Limits.ItemsMax = 1 }, 1 + puts},
+		{"detached apply", "", func(c *Config) { c.Stalled = func() bool { return true } }, 1 + puts},
+		{"without the rule", "nosealreload", func(*Config) {}, 1 + 4},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			mutant.Set(t, c.mutant)
 			config := func(cfg *Config) {
 				cfg.Limits.ItemsMax = 4
 				c.change(cfg)

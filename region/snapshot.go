@@ -59,12 +59,6 @@ func (r *Replica) source(pinned PinnedState) (*snapshotSource, error) {
 	if err != nil {
 		return nil, fmt.Errorf("region %d: pinned position: %w", r.id, err)
 	}
-	if r.cfg.Mutants.SnapNoCum {
-		p.Cum = 0
-	}
-	if r.cfg.Mutants.SnapNoPrepared {
-		p.Prepared = nil
-	}
 	conf, err := ConfState(&p)
 	if err != nil {
 		return nil, err
@@ -195,11 +189,7 @@ func (s *snapshotSink) Install() error {
 	// The sender may have removed versions that are still here. Readers must know that from the moment of the exchange,
 	// which is before the applier adopts the position (C1). A higher local floor stays, because a collection may be
 	// running below it.
-	if s.r.cfg.Mutants.SnapFloorLate {
-		s.pos.Floor = max(s.pos.Floor, s.r.Applied().Floor)
-	} else {
-		s.pos.Floor = s.r.reader.raiseFloor(s.pos.Floor)
-	}
+	s.pos.Floor = s.r.reader.raiseFloor(s.pos.Floor)
 	if err := s.imp.Install(s.pos.Append(nil)); err != nil {
 		return fmt.Errorf("region %d: installing a snapshot: %w", s.r.id, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"testing"
 
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/mvcc/mvccmem"
 	"braid/raftstore"
@@ -89,11 +90,11 @@ func (o oneByOne) Write(b []byte) (int, error) {
 // the others do (D1), tells its waiters that it does not know (E6), and without the cumulative
 // count it notices that it cannot (O3).
 func TestSnapshotCarriesThePosition(t *testing.T) {
-	for _, mutant := range []bool{false, true} {
+	mutant.Compare(t, "snapnocum", func(t *testing.T, mutated bool) {
 		var spans []*mvccmem.SpanState
 		var a, b *host
 		a = newHost(1, testDesc, nil)
-		a.cfg.Snapshots, a.cfg.Mutants.SnapNoCum = memSnapshots{a, &spans}, mutant
+		a.cfg.Snapshots = memSnapshots{a, &spans}
 		a.start(testDesc.ID)
 		b = newHost(2, testDesc, nil)
 		b.cfg.Snapshots = memSnapshots{b, &spans}
@@ -130,11 +131,11 @@ func TestSnapshotCarriesThePosition(t *testing.T) {
 		o.order(&rep, 0)
 		a.feed(o)
 		b.feed(o)
-		if mutant {
+		if mutated {
 			if b.fatal == nil {
 				t.Fatal("a snapshot without the cumulative count went unnoticed")
 			}
-			continue
+			return
 		}
 		if a.fatal != nil || b.fatal != nil {
 			t.Fatal(a.fatal, b.fatal)
@@ -146,7 +147,7 @@ func TestSnapshotCarriesThePosition(t *testing.T) {
 		if x, y := dump(a.store), dump(b.store); x != y {
 			t.Fatalf("%s\n%s", x, y)
 		}
-	}
+	})
 }
 
 // TestSnapshotBehindTheItems: a snapshot that reaches further in the log and less far in the order

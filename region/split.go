@@ -39,16 +39,13 @@ type Split struct {
 func (m *mailbox) Split(s *Split) { m.addTxn(txnRequest{split: s}) }
 
 // takeSplit makes a split wait for its lock.
-func (ld *leader) takeSplit(h raftstore.Handle, s *Split) {
+func (ld *leader) takeSplit(s *Split) {
 	if ld.refuseSplit(s) {
 		return
 	}
 	id := pdpb.AttemptID(s.Child) // region ids and attempts come from one counter
 	l := &lock{attempt: id, age: id, since: ld.clock, whole: true, split: s, fence: pdpb.AnyFence, reply: func(_ regionpb.LockGrant, err error) { s.Reply(err) }}
-	switch {
-	case ld.cfg.Mutants.NoSplitFence:
-		ld.proposeSplit(h, l)
-	case !ld.locks.request(l):
+	if !ld.locks.request(l) {
 		s.Reply(regionpb.ErrorOf(regionpb.LockLost))
 	}
 }
@@ -72,7 +69,7 @@ func (ld *leader) proposeSplit(h raftstore.Handle, l *lock) {
 	p := &proposal{index: h.LastIndex() + 1, term: ld.role.Term, split: s, bytes: 256}
 	e := regionpb.Entry{Term: p.term, Index: p.index, Fence: ld.fence(), Seals: ld.nextSeals(),
 		Split: &regionpb.Split{Key: s.Key, Child: s.Child, Auto: s.Auto}}
-	if ld.held != nil || ld.changingPeers() || !ld.propose(h, p, &e) {
+	if ld.changingPeers() || !ld.propose(h, p, &e) {
 		ld.locks.release(l.attempt)
 		s.Reply(regionpb.ErrorOf(regionpb.LockLost))
 		return
@@ -127,10 +124,8 @@ func (a *applier) partLeases(batch mvcc.Batch, left, right mvcc.Span) error {
 			return fmt.Errorf("reading leases: %w", err)
 		}
 		slices.Sort(ids)
-		if !a.cfg.Mutants.SplitLeasesStay {
-			if err := a.addSpan(batch, ids, x.keys); err != nil {
-				return err
-			}
+		if err := a.addSpan(batch, ids, x.keys); err != nil {
+			return err
 		}
 		if bytes.Equal(x.records.Start, left.Start) {
 			continue

@@ -116,7 +116,8 @@ func (a *applier) findBulk(h raftstore.Handle, attempt pdpb.AttemptID, entries [
 
 // beginSweep starts or resumes the sweep of the next item. All earlier items must be in the engine.
 func (a *applier) beginSweep(s *sweep, it *pdpb.Item, commits []pdpb.Decision) {
-	if a.sweep = s; a.pos.Sweep != nil && !a.cfg.Mutants.SweepFromStart {
+	a.sweep = s
+	if a.pos.Sweep != nil {
 		s.cursor = *a.pos.Sweep
 	}
 	a.invalidateCounts(s)
@@ -126,9 +127,6 @@ func (a *applier) beginSweep(s *sweep, it *pdpb.Item, commits []pdpb.Decision) {
 		if d.Commit {
 			before = min(before, d.Rev-1)
 		}
-	}
-	if a.cfg.Mutants.SweepResolvesEarly {
-		before = it.Last()
 	}
 	a.mark.Rev = max(a.mark.Rev, before)
 	if f := a.cfg.Observer.Events; f != nil {

@@ -46,7 +46,7 @@ func (a *applier) dropCounts() { a.counts.Close() }
 // invalidateCounts covers the whole sweep, part of which a snapshot or an earlier run may have written (S7).
 func (a *applier) invalidateCounts(s *sweep) {
 	for _, f := range s.effects {
-		if f.Range != nil && !a.cfg.Mutants.SweepKeepsCounts {
+		if f.Range != nil {
 			a.counts.Invalidate(mvcc.Span{Start: f.Key, End: f.Range.End}, f.rev)
 		}
 	}

@@ -144,12 +144,6 @@ func (j *txnJob) participants(_ context.Context, regions []pdpb.Descriptor) ([]p
 	suffice := headsSuffice(j.req)
 	for i := range parts {
 		parts[i].heads = suffice
-		if j.r.opts.Mutants.NoRangeLock {
-			parts[i].locks = slices.DeleteFunc(parts[i].locks, func(l regionpb.LockSpan) bool {
-				_, single := l.Span.Single()
-				return !single && !l.Exclusive && l.Lease == 0
-			})
-		}
 	}
 	return parts, err
 }
@@ -326,7 +320,6 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool, furth
 		return nil, cmp.Or(ctx.Err(), err)
 	}
 	a.c = txn.New(len(a.parts), a.eager)
-	a.c.SkipReaders, a.c.Unordered = r.opts.Mutants.SkipReaders, r.opts.Mutants.Unordered
 	// Calls that nobody waits for any more end with pctx; they have ended when run returns.
 	pctx, cancel := context.WithCancel(ctx)
 	replies := make(chan reply, len(a.parts))
@@ -439,7 +432,7 @@ func (a *attempt) release(part int) {
 // kept from others meanwhile: there the attempt ends, and the next one comes after a pause.
 func (a *attempt) lock(ctx context.Context, part int, age pdpb.AttemptID) (regionpb.LockGrant, error) {
 	p := &a.parts[part]
-	req := &regionpb.LockRequest{Region: p.region.ID, Epoch: p.region.Epoch, Attempt: a.lockID, Age: age, Locks: p.locks, Term: p.term, Heads: p.heads, Now: a.eager && a.c.Eager(), Fence: a.fence}
+	req := &regionpb.LockRequest{Region: p.region.ID, Epoch: p.region.Epoch, Attempt: a.lockID, Age: age, Locks: p.locks, Term: p.term, Heads: p.heads, Now: a.eager, Fence: a.fence}
 	for b := a.r.backoff(); ; {
 		g, err := a.r.leaders.Lock(ctx, p.region, req)
 		if err == nil {
@@ -484,10 +477,6 @@ func (a *attempt) evaluate(ctx context.Context) (writes []bool, err error) {
 			return err
 		})
 	}
-	if a.r.opts.Mutants.RegisterHeld && errors.Is(err, errAgain) {
-		_, failed := a.job.between(ctx)
-		err = errors.Join(err, failed)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -507,9 +496,7 @@ func (a *attempt) evaluate(ctx context.Context) (writes []bool, err error) {
 		writes[i] = writes[i] || len(a.out.records[i]) > 0
 	}
 	for i := range a.parts {
-		if writes[i] || !a.c.SkipReaders {
-			a.ids = append(a.ids, a.parts[i].region.ID)
-		}
+		a.ids = append(a.ids, a.parts[i].region.ID)
 	}
 	slices.Sort(a.ids)
 	if err := a.claimSpace(ctx); err != nil {

@@ -78,12 +78,12 @@ type getLane struct {
 }
 
 // join adds a get to the open batch, or opens one with it.
-func (l *getLane) join(g *batchedGet, anyView bool) (b *getBatch, first bool) {
+func (l *getLane) join(g *batchedGet) (b *getBatch, first bool) {
 	region, v := regionEpoch{g.req.Region, g.req.Epoch}, view{g.req.Cut, g.req.Rev}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b = l.open
-	if b != nil && b.region == region && (b.view == v || anyView) && len(b.gets) < sharedGetsMax-l.spared {
+	if b != nil && b.region == region && b.view == v && len(b.gets) < sharedGetsMax-l.spared {
 		if b.done == nil {
 			b.done = make(chan struct{})
 		}
@@ -145,7 +145,7 @@ type getReader struct {
 func (r *getReader) read(ctx context.Context, d *pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
 	if lane := &r.lanes[d.ID%getLanes]; !lane.takeSolo() {
 		g := &batchedGet{req: req, trace: stage.From(ctx)}
-		b, first := lane.join(g, r.opts.Mutants.ShareAnyPoint)
+		b, first := lane.join(g)
 		if first {
 			r.lead(ctx, d, lane, b)
 		} else if err := r.await(ctx, b); err != nil {

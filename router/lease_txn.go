@@ -74,7 +74,7 @@ type revokeJob struct {
 }
 
 func (r *Router) newRevokeJob(leases []regionpb.LeaseLeft, term uint64, spans []mvcc.Span) *revokeJob {
-	core := txn.Revocation{Leases: leases, Term: term, ListFull: r.opts.listFull, Mutants: r.opts.Mutants.Revocation}
+	core := txn.Revocation{Leases: leases, Term: term, ListFull: r.opts.listFull}
 	return &revokeJob{r: r, core: core, spans: spans}
 }
 

@@ -68,7 +68,7 @@ func (p *proposer) handle(ctx context.Context, err error) (*pb.TxnResponse, erro
 			return resp, err
 		}
 		return p.register(ctx, token)
-	case notExecuted(err), r.opts.Mutants.RepeatUnknown && errors.Is(err, ErrUnknownOutcome):
+	case notExecuted(err):
 		return nil, p.pause(ctx, code)
 	case isRegistration(w) && (code == regionpb.Unknown || errors.Is(err, ErrUnknownOutcome)):
 		return nil, p.pause(ctx, 0)

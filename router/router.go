@@ -161,18 +161,6 @@ type Options struct {
 	OnSharedRead func(gets int)
 	// GetScheduler is Go's own by default.
 	GetScheduler GetScheduler
-	Mutants      Mutants
-}
-
-// Mutants each disable a rule, so that the simulator can show that its absence is detected.
-type Mutants struct {
-	NoRangeLock   bool // T1: a range that is only read is not locked
-	SkipReaders   bool // T2
-	Unordered     bool // T5
-	RegisterHeld  bool // L4
-	RepeatUnknown bool // E6: a write of unknown outcome is sent again
-	ShareAnyPoint bool // S10: a get joins a batch that has another read point
-	Revocation    txn.RevocationMutants
 }
 
 func (o Options) withDefaults() Options {

@@ -303,13 +303,9 @@ func (s *Stream) finish(c *catchup, g *group, end mvcc.Revision) {
 				if w.live {
 					r.revisions = countRevisions(r.Events)
 				}
-				switch { // W7
-				case s.hub.o.Mutants.FrontierHeader:
-					r.Revision = g.frontier
-				case i == len(b.done)-1:
+				r.Revision = last // W7
+				if i == len(b.done)-1 {
 					r.Revision = end
-				default:
-					r.Revision = last
 				}
 				s.control(r)
 				s.highest = max(s.highest, last)

@@ -110,11 +110,11 @@ func (h *Hub) coverLocked(w *watcher) {
 	h.win.Lock()
 	defer h.win.Unlock()
 	for _, s := range w.group.sources {
-		if f := s.filtering.current; f != nil && !f.Keys.Covers(w.span.Intersect(s.span)) && !h.o.Mutants.KeepFilter {
+		if f := s.filtering.current; f != nil && !f.Keys.Covers(w.span.Intersect(s.span)) {
 			s.revokeFilter()
 			s.live.FilterRevoked()
 		}
-		if w.next <= s.filtering.through && !s.filtering.kept.Covers(w.span.Intersect(s.span)) && !h.o.Mutants.ReadFiltered {
+		if w.next <= s.filtering.through && !s.filtering.kept.Covers(w.span.Intersect(s.span)) {
 			h.win.m.dropFiltered(s)
 		}
 	}
@@ -153,7 +153,7 @@ func (f *Feed) Excerpt(after mvcc.Revision, keys keyset.Set, revsMax, bytesMax i
 	if s.through <= after {
 		return x
 	}
-	if after < s.low || after < s.filtering.through && !h.o.Mutants.ServeFiltered {
+	if after < s.low || after < s.filtering.through {
 		x.Gap = true
 		return x
 	}

@@ -133,27 +133,6 @@ type Options struct {
 	Rest func(ctx context.Context, took time.Duration) error
 	// Now is the clock (time.Now).
 	Now func() time.Time
-	// Mutants drops rules, for tests that show that their loss is noticed.
-	Mutants Mutants
-}
-
-// Mutants drop one rule each, on purpose. The zero value drops none.
-type Mutants struct {
-	// SourceCursor (W1): a watch of several regions stands where the first of them stands, not
-	// where its span does.
-	SourceCursor bool
-	// FrontierHeader (W7): every response of a backlog names the group's frontier.
-	FrontierHeader bool
-	// StayIdle (W9): a source follows the shared watermark although its region has an item to apply.
-	StayIdle bool
-	// KeepFilter (W10): a new watcher does not revoke a filter that lacks its keys.
-	KeepFilter bool
-	// JoinKeepsFilter (W10, W11): after a merge, the left region's filter and window stand for both.
-	JoinKeepsFilter bool
-	// ReadFiltered (W11): a new watcher reads a window that lacks its keys.
-	ReadFiltered bool
-	// ServeFiltered (W11): other stores are fed from a window that lacks events.
-	ServeFiltered bool
 }
 
 func (o Options) withDefaults() Options {
@@ -322,7 +301,6 @@ func New(o Options) *Hub {
 	}
 	h.origin = h.o.Now()
 	h.win.m = NewMerger(h.o.WindowBytes)
-	h.win.m.mut = h.o.Mutants
 	return h
 }
 

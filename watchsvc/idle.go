@@ -67,7 +67,7 @@ func (h *Hub) advanceIdle() (active, unchanged []*source) {
 	m := h.win.m
 	for _, region := range woken {
 		for _, s := range h.tracked[region] {
-			if s.idle && !h.o.Mutants.StayIdle {
+			if s.idle {
 				m.activate(s)
 			}
 		}

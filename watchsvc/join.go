@@ -46,11 +46,10 @@ func (m *Merger) join(left, right *source) bool {
 	if left.through != right.through {
 		return false
 	}
-	if !m.mut.JoinKeepsFilter { // each filter knew only of its own side
-		for _, s := range []*source{left, right} {
-			s.revokeFilter()
-			m.dropFiltered(s)
-		}
+	// Each filter knew only of its own side.
+	for _, s := range []*source{left, right} {
+		s.revokeFilter()
+		m.dropFiltered(s)
 	}
 	left.span.End, left.low = right.span.End, max(left.low, right.low)
 	if len(right.events) > 0 {

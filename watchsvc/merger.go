@@ -56,7 +56,6 @@ type Merger struct {
 	fed      []feed // oldest first from head: what goes when the window is full
 	head     int
 	merge    mergeHeap // reused
-	mut      Mutants
 
 	// idle stands for all idle sources: they are complete through idle.through, and have no event above idle.low.
 	idle    source
@@ -218,10 +217,6 @@ func (m *Merger) Cover(span mvcc.Span) ([]*source, bool) {
 func (m *Merger) Through(sources []*source) mvcc.Revision {
 	least := m.throughOf(sources[0])
 	for _, s := range sources[1:] {
-		if m.mut.SourceCursor {
-			least = max(least, m.throughOf(s))
-			continue
-		}
 		least = min(least, m.throughOf(s))
 	}
 	return least

@@ -66,7 +66,7 @@ func checkStop(cmd *cobra.Command, f *clientFlags, names []string, wait bool) (v
 			if err != nil {
 				return v, err
 			}
-			v = stopcheck.Check(s, ids, stopcheck.Mutants{})
+			v = stopcheck.Check(s, ids)
 			if v.OK || v.Hopeless || !wait {
 				return v, nil
 			}

@@ -19,23 +19,3 @@ const (
 )
 
 func (o Outcome) String() string { return [...]string{"undecided", "kept", "dropped"}[o] }
-
-// Mutants drop rules on purpose, so that tests can show that the rules are needed.
-type Mutants struct {
-	// AnyFacts: a cut may be early although it splits, merges or moves a region (Y1).
-	AnyFacts bool
-	// AwaitOnePart: the proposer keeps a cut once its first early part is committed (Y3).
-	AwaitOnePart bool
-	// KeepAtCommit: every replica applies an early cut as soon as it is committed (Y2).
-	KeepAtCommit bool
-	// ConfirmAnyTerm: a report confirms an early part by its index alone (Y3).
-	ConfirmAnyTerm bool
-	// CutBehind: a cut is proposed behind an undecided one (Y4).
-	CutBehind bool
-	// KeepAfterDrop: the proposer keeps a cut for which it has proposed a drop record (Y5).
-	KeepAfterDrop bool
-	// NeverDrop: the proposer waits for its entries without limit (Y5).
-	NeverDrop bool
-	// DropUnknown: a new leader drops a cut of which it knows nothing (Y6).
-	DropUnknown bool
-}

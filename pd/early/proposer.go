@@ -13,8 +13,6 @@ const patienceSteps = 2
 
 // Proposer makes the early cuts of one term of pd's leader, one at a time. The zero value is ready to use.
 type Proposer struct {
-	Mutants Mutants
-
 	offered []pdpb.Report // at most one of each region
 	cut     *undecided
 	pause   int // ticks
@@ -46,7 +44,7 @@ func (p *Proposer) Report(r *pdpb.Report) (held bool) {
 	}
 	// A term has one leader, so a committed entry of that term proves all that the leader appended before it (Y3).
 	c.awaited = slices.DeleteFunc(c.awaited, func(e pdpb.EntryID) bool {
-		return e.Region == r.Region && e.Incarnation == r.Incarnation && e.Index <= r.Upto && (e.Term == r.UptoTerm || p.Mutants.ConfirmAnyTerm)
+		return e.Region == r.Region && e.Incarnation == r.Incarnation && e.Index <= r.Upto && e.Term == r.UptoTerm
 	})
 	c.held = append(c.held, *r)
 	return true
@@ -90,7 +88,7 @@ func (p *Proposer) Discard() { p.offered = p.offered[:0] }
 // events, or may change the directory, is returned as it is: stores use the directory without waiting for an outcome (Y1).
 func (p *Proposer) Extend(ordinary *order.CutProposal) (cut *order.CutProposal, early []pdpb.RegionID) {
 	defer p.Discard()
-	changesDirectory := func(r pdpb.Report) bool { return !pdpb.KeepDirectory(r.Facts) && !p.Mutants.AnyFacts }
+	changesDirectory := func(r pdpb.Report) bool { return !pdpb.KeepDirectory(r.Facts) }
 	if len(p.offered) == 0 || len(ordinary.Events) > 0 || slices.ContainsFunc(ordinary.Parts, changesDirectory) {
 		return ordinary, nil
 	}
@@ -119,9 +117,6 @@ func (p *Proposer) Proposed(index uint64, ordinary *order.CutProposal, entries [
 	for _, e := range entries {
 		p.cut.regions = append(p.cut.regions, e.Region)
 	}
-	if p.Mutants.AwaitOnePart {
-		p.cut.awaited = entries[:1]
-	}
 }
 
 // Pending returns the index of the early cut that is proposed and not applied, or zero.
@@ -135,7 +130,7 @@ func (p *Proposer) Pending() uint64 {
 // Keeps reports whether the committed cut at index may be applied without waiting for the next record (Y3).
 func (p *Proposer) Keeps(index uint64) bool {
 	c := p.cut
-	return c != nil && c.index == index && len(c.awaited) == 0 && (!c.dropping || p.Mutants.KeepAfterDrop)
+	return c != nil && c.index == index && len(c.awaited) == 0 && !c.dropping
 }
 
 // Step tells that a short interval has passed. The wait counts from the commit of the cut, because its entries travel
@@ -149,7 +144,7 @@ func (p *Proposer) Step(committed uint64) {
 // Overdue reports whether a drop record is to be proposed (Y5).
 func (p *Proposer) Overdue() bool {
 	c := p.cut
-	return c != nil && !c.dropping && c.waited >= patienceSteps && len(c.awaited) > 0 && !p.Mutants.NeverDrop
+	return c != nil && !c.dropping && c.waited >= patienceSteps && len(c.awaited) > 0
 }
 
 // Dropping tells that the drop record is in the log. Early cuts then pause for some ticks, so that a lasting fault

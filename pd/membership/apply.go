@@ -14,7 +14,7 @@ const movesMax = 256
 
 // Apply returns the table after a command. It is d.Cluster itself if the command is refused or has been applied
 // before.
-func Apply(d *order.Directory, cmd *pdpb.Command, mutants order.Mutants) (*pdpb.Cluster, pdpb.Refusal) {
+func Apply(d *order.Directory, cmd *pdpb.Command) (*pdpb.Cluster, pdpb.Refusal) {
 	old := d.Cluster
 	switch {
 	case cmd.Kind == pdpb.RaiseLevel && cmd.Level <= pdpb.LevelMembership:
@@ -51,7 +51,7 @@ func Apply(d *order.Directory, cmd *pdpb.Command, mutants order.Mutants) (*pdpb.
 	case pdpb.CancelMove:
 		c.Moves = slices.DeleteFunc(c.Moves, func(m pdpb.Move) bool { return m.Group == cmd.Move.Group })
 	default:
-		refusal = changeMember(d, c, cmd, mutants)
+		refusal = changeMember(d, c, cmd)
 	}
 	if refusal != 0 {
 		return old, refusal
@@ -172,7 +172,7 @@ func checkURLs(c *pdpb.Cluster, cmd *pdpb.Command) pdpb.Refusal {
 }
 
 // changeMember applies a command about an existing member to c, which is discarded after a refusal.
-func changeMember(d *order.Directory, c *pdpb.Cluster, cmd *pdpb.Command, mutants order.Mutants) pdpb.Refusal {
+func changeMember(d *order.Directory, c *pdpb.Cluster, cmd *pdpb.Command) pdpb.Refusal {
 	i, found := find(c, cmd.Member)
 	if !found {
 		return pdpb.RefusedNotFound
@@ -198,7 +198,7 @@ func changeMember(d *order.Directory, c *pdpb.Cluster, cmd *pdpb.Command, mutant
 		}
 		m.State = pdpb.MemberPromoting
 	case pdpb.FinishPromotion:
-		if m.State == pdpb.MemberLearner || m.Leaving || !mutants.PromoteEarly && !Promoted(d, m.ID) {
+		if m.State == pdpb.MemberLearner || m.Leaving || !Promoted(d, m.ID) {
 			return pdpb.RefusedUnfinished
 		}
 		m.State = pdpb.MemberVoter
@@ -209,7 +209,7 @@ func changeMember(d *order.Directory, c *pdpb.Cluster, cmd *pdpb.Command, mutant
 		}
 		dropMovesTo(c, m.ID)
 	case pdpb.FinishRemoval:
-		if !m.Leaving || !mutants.RemoveEarly && HasReplicas(d, m.ID) {
+		if !m.Leaving || HasReplicas(d, m.ID) {
 			return pdpb.RefusedUnfinished
 		}
 		c.Removed = append(c.Removed, m.ID)

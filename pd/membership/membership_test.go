@@ -55,7 +55,7 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 	} {
 		d := testDirectory()
 		decoded := pdpb.NewDec(tc.cmd.Append(nil)).Command()
-		c, got := Apply(d, decoded, order.Mutants{})
+		c, got := Apply(d, decoded)
 		if got != tc.want || c != d.Cluster || !reflect.DeepEqual(d, testDirectory()) {
 			t.Errorf("%v: got %q, want %q, and the table is\n%v", &tc.cmd, got, tc.want, c)
 		}
@@ -66,7 +66,7 @@ func TestRaiseChangesOnlyTheLevel(t *testing.T) {
 	d, want := testDirectory(), testDirectory().Cluster
 	want.Version, want.Level = 8, pdpb.LevelDirect
 	for _, level := range []pdpb.Level{3, 3, 2} { // then a repeated and a late command
-		c, refusal := Apply(d, &pdpb.Command{Kind: pdpb.RaiseLevel, Level: level, Replicas: 5}, order.Mutants{})
+		c, refusal := Apply(d, &pdpb.Command{Kind: pdpb.RaiseLevel, Level: level, Replicas: 5})
 		if refusal != 0 || !reflect.DeepEqual(c, want) {
 			t.Fatalf("level %d: %q, and the table is\n%v", level, refusal, c)
 		}

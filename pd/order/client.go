@@ -323,8 +323,6 @@ func (c *Client) readPoint(r *reader) {
 			err = ErrClosed
 		case len(c.readers)+len(c.asking) >= c.cfg.ReadsMax:
 			err = ErrOverloaded
-		case c.cfg.Mutants.JoinRequested && len(c.asking) > 0:
-			c.asking = append(c.asking, r)
 		default:
 			c.readers = append(c.readers, r)
 			c.core.WantRead(true)

@@ -28,8 +28,6 @@ type ClientOptions struct {
 	Avoid func(raftid.StoreID) bool
 
 	BatchMax int // regions in one request, 8,192; the rest goes into the next
-
-	Mutants Mutants
 }
 
 func (o *ClientOptions) setDefaults() {
@@ -271,9 +269,6 @@ func (c *ClientCore) State(id pdpb.RegionID) (mark pdpb.Mark, newest uint64, ok 
 	s := c.subs[id]
 	if s == nil {
 		return pdpb.Mark{}, 0, false
-	}
-	if c.opts.Mutants.PerStoreMark {
-		return c.stream.mark, max(s.newest, s.oldNewest), c.stream.frames
 	}
 	if s.acked && (!s.settled || c.stream.mark.Cut >= s.oldMark.Cut) {
 		return c.stream.mark, max(s.newest, s.oldNewest), true

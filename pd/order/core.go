@@ -27,8 +27,8 @@ type Core struct {
 	txns    txns                           // attempts over several regions
 	hashes  hashes                         // of the last compactions
 
-	// Mutants is a test hook; it must not change while cuts are applied.
-	Mutants Mutants
+	// DecisionsMax, if not zero, is how many decisions are remembered. All replicas must have the same.
+	DecisionsMax int
 }
 
 // NoFloor is the compaction floor of a store that was never compacted. It is etcd's own, and
@@ -243,10 +243,6 @@ func (c *Core) Apply(p *CutProposal) CutResult {
 		res.Items = make([]pdpb.Item, 0, len(p.Parts))
 	}
 	var last pdpb.RegionID
-	early := map[pdpb.RegionID][]pdpb.Decision(nil)
-	if c.Mutants.DecisionsFirst {
-		early = c.decideEarly(p, &res)
-	}
 	for i := range p.Parts {
 		r := &p.Parts[i]
 		if r.Region <= last && i > 0 {
@@ -255,15 +251,10 @@ func (c *Core) Apply(p *CutProposal) CutResult {
 		last = r.Region
 		g := c.find(r.Region)
 		v := c.judge(g, r)
-		if c.Mutants.Delta && v != Unknown && v != Stale {
-			v = Moves
-		}
 		switch v {
 		case Moves:
 			res.Forgotten += c.forget(g, r.Sealed) // first: the new item takes the freed place
-			if !c.Mutants.DecisionsFirst {
-				c.enter(g, r)
-			}
+			c.enter(g, r)
 			res.Splits = c.splits(res.Splits, g, r)
 			res.PeerChanges = peerChanges(res.PeerChanges, g, r)
 			res.Items = append(res.Items, c.move(g, r))
@@ -279,11 +270,7 @@ func (c *Core) Apply(p *CutProposal) CutResult {
 	}
 	// After the entries: a participant's prepare in this cut is applied before its decision, and
 	// whoever was ordered in this cut did not see what it decides (P3).
-	if c.Mutants.DecisionsFirst {
-		c.attach(&res, early)
-	} else {
-		c.decide(p, &res)
-	}
+	c.decide(p, &res)
 	for i := range p.Events {
 		if p.Events[i].Kind != EventAbort {
 			res.Events[i] = c.event(&p.Events[i])
@@ -299,30 +286,19 @@ func (c *Core) Apply(p *CutProposal) CutResult {
 
 // move gives the entries of (g.upto, r.Upto] their place and makes the item that says so.
 func (c *Core) move(g *regionOrder, r *pdpb.Report) pdpb.Item {
-	fence := c.fence
-	if c.Mutants.NoFence {
-		fence = 0
-	}
-	n, ok := g.count(r, fence)
-	upto, term, cum := r.Upto, r.UptoTerm, r.Cum
-	if c.Mutants.Delta {
-		n, ok, cum = r.Cum, true, g.cum+r.Cum
-		upto, term = max(upto, g.upto), max(term, g.uptoTerm)
-	}
-	if !ok || upto < g.upto || cum < g.cum || n > cum-g.cum {
+	n, ok := g.count(r, c.fence)
+	if !ok || r.Upto < g.upto || r.Cum < g.cum || n > r.Cum-g.cum {
 		panic(fmt.Sprintf("order: cut %d moves region %d back: %v (P1)", c.cut, g.id, r))
 	}
 	g.newest++
 	it := pdpb.Item{
 		Region: g.id, Incarnation: g.incarnation, N: g.newest, Cut: c.cut,
-		Upto: upto, UptoTerm: term, Cum: cum, Count: n, Base: c.rev, Fence: fence,
+		Upto: r.Upto, UptoTerm: r.UptoTerm, Cum: r.Cum, Count: n, Base: c.rev, Fence: c.fence,
 	}
-	g.upto, g.uptoTerm, g.cum = upto, term, cum
+	g.upto, g.uptoTerm, g.cum = r.Upto, r.UptoTerm, r.Cum
 	c.rev += mvcc.Revision(n)
-	if !c.Mutants.ForgetAll {
-		g.items = append(g.items, it)
-		c.held++
-	}
+	g.items = append(g.items, it)
+	c.held++
 	return it
 }
 
@@ -330,7 +306,7 @@ func (c *Core) move(g *regionOrder, r *pdpb.Report) pdpb.Item {
 // evaluated behind one before it is applied (E3), so the interval ends with it.
 func (c *Core) splits(dst []Split, g *regionOrder, r *pdpb.Report) []Split {
 	for i := range r.Facts {
-		if f := &r.Facts[i]; f.Child != 0 && f.Index > g.upto && (f.Stamp >= c.fence || c.Mutants.NoFence) {
+		if f := &r.Facts[i]; f.Child != 0 && f.Index > g.upto && f.Stamp >= c.fence {
 			dst = append(dst, Split{Region: r.Region, Index: f.Index, Term: r.UptoTerm, Key: f.Key, Child: f.Child, Auto: f.Auto})
 		}
 	}

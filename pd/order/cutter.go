@@ -40,8 +40,7 @@ func (o *CutterOptions) setDefaults() {
 // nothing but prepares of transactions that lack a participant: the report of the last one causes
 // the cut that decides, and a cut before it would only be in its way. Hasten ends that wait.
 type Cutter struct {
-	opts    CutterOptions
-	mutants Mutants
+	opts CutterOptions
 
 	leading  bool
 	term     uint64
@@ -76,12 +75,9 @@ const (
 )
 
 // NewCutter returns a cutter that does not lead.
-func NewCutter(o CutterOptions, m Mutants) *Cutter {
+func NewCutter(o CutterOptions) *Cutter {
 	o.setDefaults()
-	if m.Delta {
-		o.InFlightMax = max(o.InFlightMax, 2) // the mutant needs a second cut to be wrong
-	}
-	return &Cutter{opts: o, mutants: m, slots: map[pdpb.RegionID]*slot{}}
+	return &Cutter{opts: o, slots: map[pdpb.RegionID]*slot{}}
 }
 
 // Role tells whether this member leads, in which term and where the term's opening entry is. A
@@ -301,14 +297,7 @@ func (c *Cutter) take(core *Core, p *CutProposal, list []pdpb.RegionID, state sl
 		if v := core.Judge(&s.report); v != Moves && v != Seals {
 			continue
 		}
-		part := s.report
-		if c.mutants.Delta {
-			if pos, ok := core.Position(id); ok {
-				part.Cum -= min(pos.Cum, part.Cum)
-				part.Runs = nil
-			}
-		}
-		p.Parts = append(p.Parts, part)
+		p.Parts = append(p.Parts, s.report)
 	}
 	return list[:0]
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
@@ -157,7 +158,7 @@ func TestCoreAgainstModel(t *testing.T) {
 		seeds = 6
 	}
 	for seed := range seeds {
-		if err := coreAgainstModel(seed, 400, Mutants{}); err != nil {
+		if err := coreAgainstModel(seed, 400); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
@@ -165,21 +166,20 @@ func TestCoreAgainstModel(t *testing.T) {
 
 // TestModelCatches shows that the test above can fail.
 func TestModelCatches(t *testing.T) {
-	for name, mut := range map[string]Mutants{"delta": {Delta: true}, "no fence": {NoFence: true}, "forget all": {ForgetAll: true},
-		"decisions first": {DecisionsFirst: true}} {
-		caught := 0
-		for seed := range int64(10) {
-			if coreAgainstModel(seed, 400, mut) != nil {
-				caught++
+	for _, name := range []string{"delta", "nofence", "forgetall", "decfirst"} {
+		t.Run(name, func(t *testing.T) {
+			mutant.Set(t, name)
+			for seed := range int64(10) {
+				if coreAgainstModel(seed, 400) != nil {
+					return
+				}
 			}
-		}
-		if caught == 0 {
-			t.Errorf("mutant %q was not noticed", name)
-		}
+			t.Error("not noticed")
+		})
 	}
 }
 
-func coreAgainstModel(seed int64, steps int, mut Mutants) (err error) {
+func coreAgainstModel(seed int64, steps int) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("panic: %v", r)
@@ -191,7 +191,6 @@ func coreAgainstModel(seed int64, steps int, mut Mutants) (err error) {
 	attempt := 0
 	todo := map[pdpb.RegionID][]pdpb.Fact{} // what participants have not prepared
 	core, member := NewCore(), NewCore()
-	core.Mutants, member.Mutants = mut, mut
 	for i := range m.regions {
 		d := &pdpb.Descriptor{ID: pdpb.RegionID(i + 2)}
 		core.AddRegion(d)
@@ -240,7 +239,7 @@ func coreAgainstModel(seed int64, steps int, mut Mutants) (err error) {
 				p.Parts = append(p.Parts, g.reported[rnd.Intn(len(g.reported))])
 			}
 		}
-		if mut.Delta {
+		if mutant.On("delta") {
 			for i := range p.Parts {
 				pos, _ := core.Position(p.Parts[i].Region)
 				p.Parts[i].Cum -= min(pos.Cum, p.Parts[i].Cum)
@@ -292,7 +291,6 @@ func coreAgainstModel(seed int64, steps int, mut Mutants) (err error) {
 			if member, _, err = LoadState(member.AppendState(nil)); err != nil {
 				return err
 			}
-			member.Mutants = mut
 		}
 		if a, b := core.String(), member.String(); a != b {
 			return fmt.Errorf("step %d: members differ (I3):\n%s%s", step, a, b)
@@ -334,7 +332,7 @@ func BenchmarkCut(b *testing.B) {
 func BenchmarkCutter(b *testing.B) {
 	for _, n := range []int{10, 1000, 100000} {
 		b.Run(fmt.Sprintf("regions=%d", n), func(b *testing.B) {
-			core, cutter := NewCore(), NewCutter(CutterOptions{}, Mutants{})
+			core, cutter := NewCore(), NewCutter(CutterOptions{})
 			for i := range n {
 				core.AddRegion(&pdpb.Descriptor{ID: pdpb.RegionID(i + 2)})
 			}

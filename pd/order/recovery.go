@@ -30,7 +30,7 @@ func (c *Core) EndRegions(regions []pdpb.RegionRecovery, res *CutResult) {
 	isEnded := func(id pdpb.RegionID) bool { return ended[id] }
 	var aborted []pdpb.AttemptID
 	for i := range c.txns.open {
-		if t := &c.txns.open[i]; slices.ContainsFunc(t.participants, isEnded) && !c.Mutants.RecoveryKeepsAttempts {
+		if t := &c.txns.open[i]; slices.ContainsFunc(t.participants, isEnded) {
 			t.prepared = slices.DeleteFunc(t.prepared, isEnded)
 			aborted = append(aborted, t.attempt)
 		}

@@ -40,7 +40,7 @@ func BenchmarkUnorderedReports(b *testing.B) {
 	const perCut = 300
 	for _, regions := range []int{1000, 100_000} {
 		b.Run(fmt.Sprintf("regions=%d", regions), func(b *testing.B) {
-			core, cutter := NewCore(), NewCutter(CutterOptions{}, Mutants{})
+			core, cutter := NewCore(), NewCutter(CutterOptions{})
 			for i := range regions {
 				core.AddRegion(&pdpb.Descriptor{ID: pdpb.RegionID(i + 2)})
 			}

@@ -137,7 +137,7 @@ func reload(t *testing.T, c *Core) *Core {
 	if n.String() != c.String() {
 		t.Fatalf("state changed by encoding:\n%s%s", c, n)
 	}
-	n.Mutants = c.Mutants
+	n.DecisionsMax = c.DecisionsMax
 	return n
 }
 
@@ -155,7 +155,7 @@ func (s *coreScript) run(t *testing.T, d *datadriven.TestData) string {
 	case "new":
 		s.core = NewCore()
 		if d.HasArg("remember") {
-			d.ScanArgs(t, "remember", &s.core.Mutants.DecidedMax)
+			d.ScanArgs(t, "remember", &s.core.DecisionsMax)
 		}
 		addRegions(s.core, d.Input)
 		return s.core.String()
@@ -208,7 +208,7 @@ func TestCutter(t *testing.T) {
 				if d.HasArg("parts") {
 					d.ScanArgs(t, "parts", &o.PartsMax)
 				}
-				core, cutter = NewCore(), NewCutter(o, Mutants{})
+				core, cutter = NewCore(), NewCutter(o)
 				log, last, done = nil, 0, 0
 				addRegions(core, d.Input)
 				return ""

@@ -96,7 +96,7 @@ func (d *decisions) all() []pdpb.Decision {
 func (c *Core) enter(g *regionOrder, r *pdpb.Report) {
 	for i := range r.Facts {
 		f := &r.Facts[i]
-		if !f.IsPrepare() || (f.Index <= g.upto && !c.Mutants.FactsAsLevel) || (f.Stamp < c.fence && !c.Mutants.NoFence) {
+		if !f.IsPrepare() || f.Index <= g.upto || f.Stamp < c.fence {
 			continue
 		}
 		c.txns.prepare(r.Region, f)
@@ -196,11 +196,7 @@ func (c *Core) abort(id pdpb.AttemptID, res *CutResult) (r EventResult) {
 // settle records a decision and tells those who are prepared.
 func (c *Core) settle(t *openTxn, d pdpb.Decision, res *CutResult) {
 	x := &c.txns
-	most := decidedMax
-	if c.Mutants.DecidedMax > 0 {
-		most = c.Mutants.DecidedMax
-	}
-	if old, ok := x.decided.add(d, most); ok {
+	if old, ok := x.decided.add(d, cmp.Or(c.DecisionsMax, decidedMax)); ok {
 		x.forgotten = max(x.forgotten, old.Attempt)
 	}
 	res.Decided = append(res.Decided, d)
@@ -212,9 +208,6 @@ func (c *Core) settle(t *openTxn, d pdpb.Decision, res *CutResult) {
 // tell puts a decision into the region's item of this cut, a new one if its up-to did not move.
 func (c *Core) tell(res *CutResult, region pdpb.RegionID, d pdpb.Decision) {
 	g := c.find(region)
-	if g == nil && c.Mutants.RecoveryKeepsAttempts {
-		return
-	}
 	i, ok := slices.BinarySearchFunc(res.Items[:c.txns.parts], region, func(it pdpb.Item, id pdpb.RegionID) int { return cmp.Compare(it.Region, id) })
 	for j := c.txns.parts; !ok && j < len(res.Items); j++ {
 		if res.Items[j].Region == region {
@@ -228,55 +221,14 @@ func (c *Core) tell(res *CutResult, region pdpb.RegionID, d pdpb.Decision) {
 			Region: g.id, Incarnation: g.incarnation, N: g.newest, Cut: c.cut,
 			Upto: g.upto, UptoTerm: g.uptoTerm, Cum: g.cum, Base: c.rev, Fence: c.fence,
 		})
-		if !c.Mutants.ForgetAll {
-			g.items = append(g.items, res.Items[i])
-			c.held++
-		}
+		g.items = append(g.items, res.Items[i])
+		c.held++
 	}
 	it := &res.Items[i]
 	it.Decisions = append(it.Decisions, d)
 	if n := len(g.items); n > 0 && g.items[n-1].N == it.N {
 		g.items[n-1].Decisions = slices.Clone(it.Decisions)
 	}
-}
-
-// decideEarly and attach are the mutant DecisionsFirst: decisions take their revisions before the
-// entries of their cut do.
-func (c *Core) decideEarly(p *CutProposal, res *CutResult) map[pdpb.RegionID][]pdpb.Decision {
-	for i := range p.Parts {
-		if g := c.find(p.Parts[i].Region); g != nil && c.judge(g, &p.Parts[i]) == Moves {
-			c.enter(g, &p.Parts[i])
-		}
-	}
-	told := map[pdpb.RegionID][]pdpb.Decision{}
-	kept := c.txns.open[:0]
-	for _, t := range c.txns.open {
-		if !t.complete() {
-			kept = append(kept, t)
-			continue
-		}
-		if t.writes {
-			c.rev++
-		}
-		d := pdpb.Decision{Attempt: t.attempt, Commit: true, Rev: c.rev}
-		for _, region := range t.prepared {
-			told[region] = append(told[region], d)
-		}
-		t.prepared = nil
-		c.settle(&t, d, res)
-	}
-	c.txns.open = kept
-	return told
-}
-
-func (c *Core) attach(res *CutResult, told map[pdpb.RegionID][]pdpb.Decision) {
-	c.txns.parts = len(res.Items)
-	for i := range c.regions {
-		for _, d := range told[c.regions[i].id] {
-			c.tell(res, c.regions[i].id, d)
-		}
-	}
-	slices.SortFunc(res.Items, func(a, b pdpb.Item) int { return cmp.Compare(a.Region, b.Region) })
 }
 
 // ForgetDecisions keeps only the newest decisions (T3). All replicas must call it at the same cuts.

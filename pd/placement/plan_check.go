@@ -6,7 +6,6 @@ import (
 
 	"braid/internal/raftid"
 	"braid/pd/membership"
-	"braid/pd/order"
 	"braid/pd/pdpb"
 )
 
@@ -16,7 +15,7 @@ import (
 func Check(v View, cmd *pdpb.Command, reports []pdpb.GroupReport) error {
 	after := *v.Directory
 	var refusal pdpb.Refusal
-	if after.Cluster, refusal = membership.Apply(v.Directory, cmd, order.Mutants{}); refusal == pdpb.RefusedTooFewVoters {
+	if after.Cluster, refusal = membership.Apply(v.Directory, cmd); refusal == pdpb.RefusedTooFewVoters {
 		return newLayout(v).checkIncrease(cmd.Replicas) // the same refusal, with numbers
 	} else if refusal != 0 {
 		return refusal

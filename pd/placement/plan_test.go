@@ -59,7 +59,7 @@ func (m *model) try(cmd pdpb.Command) error {
 	}
 	err := Check(m.view(), &cmd, reports)
 	if err == nil {
-		m.dir.Cluster, _ = membership.Apply(&m.dir, &cmd, order.Mutants{})
+		m.dir.Cluster, _ = membership.Apply(&m.dir, &cmd)
 	}
 	return err
 }

@@ -5,7 +5,6 @@ import (
 
 	"braid/internal/raftid"
 	"braid/pd/membership"
-	"braid/pd/order"
 	"braid/pd/pdpb"
 )
 
@@ -15,7 +14,7 @@ func CheckRemovals(v View, ids []raftid.StoreID) error {
 	ids = slices.DeleteFunc(slices.Clone(ids), after.Cluster.IsRemoved)
 	for _, id := range ids {
 		var refusal pdpb.Refusal
-		after.Cluster, refusal = membership.Apply(&after, &pdpb.Command{Kind: pdpb.RemoveMember, Member: id}, order.Mutants{})
+		after.Cluster, refusal = membership.Apply(&after, &pdpb.Command{Kind: pdpb.RemoveMember, Member: id})
 		if refusal == pdpb.RefusedNotEnoughStarted {
 			return deny("no voting member would be left")
 		} else if refusal != 0 {

@@ -10,7 +10,6 @@ import (
 
 	"braid/internal/raftid"
 	"braid/pd/membership"
-	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
 )
@@ -139,7 +138,7 @@ func (w *world) carryOut(r Round) {
 		if cmd.Kind == pdpb.StartMerge {
 			w.merge(cmd.Merge)
 		} else {
-			w.dir.Cluster, _ = membership.Apply(&w.dir, &cmd, order.Mutants{})
+			w.dir.Cluster, _ = membership.Apply(&w.dir, &cmd)
 		}
 	}
 	for _, o := range r.Finished {

@@ -38,7 +38,7 @@ func (r *Round) raftHasQuorum(d *pdpb.Descriptor, counts func(raftid.StoreID) bo
 			newest = &c
 		}
 	}
-	return newest == nil || HasQuorum(*newest, d, counts) || r.Mutants.IgnoreConfigs
+	return newest == nil || HasQuorum(*newest, d, counts)
 }
 
 // HasQuorum reports whether some stores form a quorum of c. A replica that d no longer lists does not count.

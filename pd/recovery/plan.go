@@ -106,7 +106,7 @@ func (r *Round) planRegion(d *pdpb.Descriptor, positions map[pdpb.RegionID]order
 	fewest := func(a, b raftid.StoreID) int { return cmp.Compare(assigned[a], assigned[b]) }
 	slices.SortStableFunc(stores, fewest)
 	for _, store := range stores {
-		if s := r.survivors[replicaID{d.ID, store}]; s.Holder == d.ID && !s.Busy && (s.Item == pos.Newest || r.Mutants.AnySurvivor) {
+		if s := r.survivors[replicaID{d.ID, store}]; s.Holder == d.ID && !s.Busy && s.Item == pos.Newest {
 			x.Store, x.Source = store, pdpb.SourceComplete
 			return x, nil
 		}
@@ -128,7 +128,7 @@ func (r *Round) planRegion(d *pdpb.Descriptor, positions map[pdpb.RegionID]order
 		if s.Holder == 0 {
 			continue
 		}
-		if !stuck(s, positions[s.Holder]) && !r.Mutants.EarlyLoss {
+		if !stuck(s, positions[s.Holder]) {
 			return x, waitFor("member %s is catching up on region %d", r.name(store), s.Holder)
 		}
 		if s.Holder == d.ID && s.HeardItem == pos.Newest {

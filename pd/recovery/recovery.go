@@ -26,17 +26,8 @@ func waitFor(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrWait, fmt.Sprintf(format, args...))
 }
 
-// Mutants each disable one rule, so that tests can show that its absence is detected.
-type Mutants struct {
-	AnySurvivor   bool // U4: a survivor that is behind counts as complete
-	EarlyLoss     bool // U5: a survivor that is still applying counts as behind
-	IgnoreConfigs bool // U10: only the directory says whether a region can elect a leader
-}
-
 // Round is one attempt to find out what a recovery has to do.
 type Round struct {
-	Mutants Mutants // test hook
-
 	dir     *order.Directory
 	lost    []raftid.StoreID
 	suspect []*pdpb.Descriptor // in key order

@@ -30,10 +30,7 @@ func report(s State, leader raftid.ReplicaID, peers []raftstore.PeerProgress) pd
 }
 
 // check says whether the replicas are fit for a change that turns old into next (K1, G2, G3).
-func check(c pdpb.PeerChange, old, next *pdpb.Descriptor, r *pdpb.GroupReport, m Mutants) error {
-	if m.NoCopyCheck {
-		return nil
-	}
+func check(c pdpb.PeerChange, old, next *pdpb.Descriptor, r *pdpb.GroupReport) error {
 	if c.Kind == pdpb.EnterJoint && c.Add != 0 && !r.Peer(c.Add).Copy {
 		return fmt.Errorf("%w: store %s", ErrNotCopy, c.Add)
 	}

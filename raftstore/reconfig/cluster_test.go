@@ -40,8 +40,6 @@ type cluster struct {
 }
 
 type options struct {
-	raft      raftstore.Mutants
-	driver    Mutants
 	keepBytes uint64
 	eager     bool // no LazyCommit
 }
@@ -122,9 +120,9 @@ func (n *node) restart() {
 	c := n.c
 	n.log, n.in, n.work = n.log.Crash(), raftstore.Input{}, nil
 	n.desc, n.applied = pdpb.Descriptor{}, wal.Position{}
-	n.driver = NewDriver(func() { n.in.Work = true }, c.options.driver)
+	n.driver = NewDriver(func() { n.in.Work = true })
 	cfg := raftstore.GroupConfig{
-		ID: testGroup, Replica: n.replica, Log: n.log, Machine: n, LazyCommit: !c.options.eager, Mutants: &c.options.raft,
+		ID: testGroup, Replica: n.replica, Log: n.log, Machine: n, LazyCommit: !c.options.eager,
 		KeepEntries: -1, KeepForFollowers: -1, KeepForSnapshotBytes: c.options.keepBytes,
 		Durable: func(token uint64) { n.in.Durable = token },
 	}

@@ -26,14 +26,6 @@ var (
 	ErrUnknown   = errors.New("leader changed before the configuration change was applied")
 )
 
-// Mutants drop rules on purpose, so that tests can show that the rules are needed.
-type Mutants struct {
-	// NoCopyCheck changes the configuration whatever the condition of the replicas (K1, G3).
-	NoCopyCheck bool
-	// NoEpochCheck accepts changes that were planned for another epoch (G2).
-	NoEpochCheck bool
-}
-
 // State is what a Driver needs to know of its state machine.
 type State struct {
 	// Descriptor is the group's as of Applied; nil while the group has none.
@@ -55,8 +47,7 @@ const requestsMax = 64
 // Driver serves one replica's requests for changes and reports. Their callbacks are called exactly
 // once and must not block.
 type Driver struct {
-	wake    func()
-	mutants Mutants
+	wake func()
 
 	// Owned by the group's owner.
 	term     uint64 // in which it leads, zero if it does not
@@ -89,7 +80,7 @@ func (q *request) respond(r pdpb.GroupReport, err error) {
 }
 
 // NewDriver returns a Driver that calls wake when it needs a call of Work.
-func NewDriver(wake func(), m Mutants) *Driver { return &Driver{wake: wake, mutants: m} }
+func NewDriver(wake func()) *Driver { return &Driver{wake: wake} }
 
 // Change asks for a configuration change. Any goroutine.
 func (d *Driver) Change(c pdpb.PeerChange, done func(error)) {
@@ -225,14 +216,11 @@ func (d *Driver) propose(h raftstore.Handle, s State, q *request, r *pdpb.GroupR
 		return ErrBusy
 	}
 	old := s.Descriptor
-	if d.mutants.NoEpochCheck {
-		q.change.Epoch = old.Epoch
-	}
 	next, err := old.Change(q.change)
 	if err != nil {
 		return err
 	}
-	if err := check(q.change, old, &next, r, d.mutants); err != nil {
+	if err := check(q.change, old, &next, r); err != nil {
 		return err
 	}
 	if old.HasRole(r.Leader, pdpb.Demoting) {

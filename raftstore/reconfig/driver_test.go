@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/internal/raftid"
+	"braid/internal/testonly/mutant"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 )
@@ -188,51 +189,52 @@ func (n *node) truncate() { n.do(func(h raftstore.Handle) { h.Truncate(n.applied
 // TestRules runs, for each rule, a schedule that ends well with the rule and badly without it.
 func TestRules(t *testing.T) {
 	for _, test := range []struct {
-		name    string
-		voters  int
-		without options
-		holds   func(*cluster) bool
+		name   string
+		voters int
+		mutant string
+		holds  func(*cluster) bool
 	}{
-		{"G1 a replica follows a leader that it does not know", 3, options{raft: raftstore.Mutants{NoSenderAddresses: true}}, func(c *cluster) bool {
-			without := c.options
-			c.options = options{}
+		{"G1 a replica follows a leader that it does not know", 3, "nosenderaddress", func(c *cluster) bool {
+			mutated := mutant.On("nosenderaddress")
+			mutant.Disable() // the preparation needs the rule
 			c.node(3).stop()
 			c.addLearner(4)
 			c.must(c.change(pdpb.EnterJoint, 4, 2))
 			c.must(c.change(pdpb.LeaveJoint, 0, 0))
 			c.write()
 			c.node(1).stop()
-			c.options = without
+			if mutated {
+				c.must(mutant.Enable("nosenderaddress"))
+			}
 			c.node(3).restart()
 			return c.recovers()
 		}},
-		{"G2 a repeated plan is refused", 3, options{driver: Mutants{NoEpochCheck: true}}, func(c *cluster) bool {
+		{"G2 a repeated plan is refused", 3, "noepochcheck", func(c *cluster) bool {
 			c.must(c.change(pdpb.EnterJoint, 0, 3))
 			c.must(c.change(pdpb.LeaveJoint, 0, 0))
 			return c.submit(1, pdpb.PeerChange{Group: testGroup, Epoch: 1, Kind: pdpb.EnterJoint, Remove: 2}) != nil
 		}},
-		{"G3 a log without state is not promoted", 1, options{driver: Mutants{NoCopyCheck: true}}, func(c *cluster) bool {
+		{"G3 a log without state is not promoted", 1, "nocopycheck", func(c *cluster) bool {
 			c.holdTransfers = true
 			c.addLearner(2)
 			return errors.Is(c.change(pdpb.EnterJoint, 2, 1), ErrNotCopy)
 		}},
-		{"K1 the new configuration has a live quorum", 3, options{driver: Mutants{NoCopyCheck: true}}, func(c *cluster) bool {
+		{"K1 the new configuration has a live quorum", 3, "nocopycheck", func(c *cluster) bool {
 			c.run(30)
 			c.node(3).stop()
 			err := c.change(pdpb.EnterJoint, 0, 2)
 			return c.recovers() && errors.Is(err, ErrNoQuorum)
 		}},
-		{"G3 the last voter remembers that it is", 2, options{raft: raftstore.Mutants{VolatileConfCommit: true}}, func(c *cluster) bool {
+		{"G3 the last voter remembers that it is", 2, "volatileconfcommit", func(c *cluster) bool {
 			c.must(c.change(pdpb.EnterJoint, 0, 2))
 			c.must(c.change(pdpb.LeaveJoint, 0, 0))
 			c.node(2).stop()
 			c.node(1).restart()
 			return c.recovers()
 		}},
-		{"G5 truncation waits", 1, options{raft: raftstore.Mutants{TruncateBehindSnapshot: true}}, oneSnapshotSuffices((*node).truncate)},
-		{"G5 checkpoints wait", 1, options{raft: raftstore.Mutants{TruncateBehindSnapshot: true}}, oneSnapshotSuffices((*node).checkpoint)},
-		{"G5 within the budget", 1, options{keepBytes: 1000}, oneSnapshotSuffices((*node).truncate)},
-		{"G6 the longest log hears of its promotion", 3, options{raft: raftstore.Mutants{NoCommitInElections: true}}, func(c *cluster) bool {
+		{"G5 truncation waits", 1, "truncatebehind", oneSnapshotSuffices((*node).truncate)},
+		{"G5 checkpoints wait", 1, "truncatebehind", oneSnapshotSuffices((*node).checkpoint)},
+		{"G6 the longest log hears of its promotion", 3, "nocommitinelections", func(c *cluster) bool {
 			c.addLearner(4)
 			change := c.node(1).applied.Index + 1
 			c.drop = func(p packet) bool {
@@ -250,14 +252,21 @@ func TestRules(t *testing.T) {
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			cryptotest.SetGlobalRandom(t, 1) // raft's election jitter
-			if !test.holds(newCluster(t, test.voters, options{})) {
-				t.Error("fails with the rule")
-			}
-			if test.holds(newCluster(t, test.voters, test.without)) {
-				t.Error("passes without the rule")
-			}
+			mutant.Compare(t, test.mutant, func(t *testing.T, mutated bool) {
+				cryptotest.SetGlobalRandom(t, 1) // raft's election jitter
+				if holds := test.holds(newCluster(t, test.voters, options{})); holds == mutated {
+					t.Errorf("the schedule ends well: %t", holds)
+				}
+			})
 		})
+	}
+}
+
+// The log is kept for a snapshot only within a budget (G5).
+func TestTruncationBeyondTheBudget(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
+	if oneSnapshotSuffices((*node).truncate)(newCluster(t, 1, options{keepBytes: 1000})) {
+		t.Error("the log was kept")
 	}
 }
 

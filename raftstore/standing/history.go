@@ -33,8 +33,8 @@ func (h History) Start(now time.Time) History {
 }
 
 // Stop returns the history after a planned stop.
-func (h History) Stop(index uint64, m Mutants) History {
-	h.Running, h.Index = m.CountPlannedRestarts, index
+func (h History) Stop(index uint64) History {
+	h.Running, h.Index = false, index
 	return h
 }
 

@@ -14,13 +14,12 @@ const halfwaySamples = 60
 type Index struct {
 	from, to uint64
 	samples  uint64
-	mutants  Mutants
 }
 
 // NewIndex begins where the member was before its start, and approaches the leader's index of that time.
-func NewIndex(before, leader uint64, m Mutants) Index {
+func NewIndex(before, leader uint64) Index {
 	to := leader - min(leader, 1)
-	return Index{from: min(before, to), to: to, mutants: m}
+	return Index{from: min(before, to), to: to}
 }
 
 // Advance notes a sample in which data has arrived.
@@ -28,9 +27,6 @@ func (x *Index) Advance() { x.samples++ }
 
 // Shown returns what the member reports in place of an index of PD's log.
 func (x *Index) Shown(actual uint64) uint64 {
-	if x.mutants.ShowIndex {
-		return actual
-	}
 	hi, lo := bits.Mul64(x.to-x.from, halfwaySamples)
 	left, _ := bits.Div64(hi, lo, halfwaySamples+x.samples)
 	return min(actual, x.to-left)

@@ -90,7 +90,6 @@ type Config struct {
 	Rest            time.Duration
 	ElectionTimeout time.Duration
 	Declared        bool
-	Mutants         Mutants
 }
 
 // Judge decides whether its own member should lead. A member does that itself, and from its peers' probes, because a
@@ -178,7 +177,7 @@ func (j *Judge) weighComplaints(f Facts, roundTrip, now time.Duration) {
 		}
 	}
 	// A far member stays far under load, so load excuses only a member that has not been found slow without it.
-	found := now < j.penalty.until && (j.penalty.cause == Slow || j.cfg.Mutants.RenewOnAnyComplaint)
+	found := now < j.penalty.until && j.penalty.cause == Slow
 	switch {
 	case j.configured() != NoCause: // it may be far away on purpose
 		j.slow = 0

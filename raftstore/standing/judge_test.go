@@ -222,7 +222,7 @@ func TestPenaltyForCrashes(t *testing.T) {
 		h := History{}.Start(now)
 		for _, run := range tc.runs {
 			if run < 0 {
-				h = h.Stop(0, Mutants{})
+				h = h.Stop(0)
 			}
 			now = now.Add(run.Abs())
 			h = h.Start(now)

@@ -108,19 +108,3 @@ func Order[T any](candidates []T, standing func(T) Standing) []T {
 	}
 	return order
 }
-
-// Mutants restore rules that do harm, so that the simulator can show that it notices. Only tests and the simulator set them.
-type Mutants struct {
-	// Abstain keeps a last choice out of elections for as long as a leader that has stepped down (K9).
-	Abstain bool
-	// YieldToNobody steps down without regard to who could take over (K10).
-	YieldToNobody bool
-	// YieldDuringCopy gives up leadership although the quorum only waits for a copy (K11).
-	YieldDuringCopy bool
-	// CountPlannedRestarts takes every restart for a crash (K12).
-	CountPlannedRestarts bool
-	// RenewOnAnyComplaint lets complaints under load prolong a penalty of any cause (K13).
-	RenewOnAnyComplaint bool
-	// ShowIndex reports PD's index while the regions catch up (K14).
-	ShowIndex bool
-}

@@ -149,18 +149,18 @@ func TestJointConfigurationNeedsBothHalvesToYield(t *testing.T) {
 
 func TestOnlyALeaderThatHasSteppedDownAbstains(t *testing.T) {
 	tenure, vs := &Tenure{ElectionTicks: 10}, votersWith(1, LastChoice, Normal, Normal)
-	if tenure.Abstains(vs, true) {
+	if tenure.Abstains(vs) {
 		t.Error("a last choice abstains")
 	}
 	firstYield(tenure, vs)
-	if !tenure.Abstains(vs, true) {
+	if !tenure.Abstains(vs) {
 		t.Error("it campaigns right after its step-down")
 	}
-	if tenure.Abstains(votersWith(1, LastChoice, Normal, Down), true) {
+	if tenure.Abstains(votersWith(1, LastChoice, Normal, Down)) {
 		t.Error("it abstains although the others are no quorum")
 	}
 	tenure.Tick(Log{}, abstainTimeouts*tenure.ElectionTicks)
-	if tenure.Abstains(vs, true) {
+	if tenure.Abstains(vs) {
 		t.Error("it abstains although the others have elected nobody")
 	}
 }
@@ -190,7 +190,7 @@ func TestCatchUpNeedsTwoTargetsInARow(t *testing.T) {
 
 func TestIndexStaysBelowTheLeadersAndNeverFalls(t *testing.T) {
 	for _, tc := range []struct{ before, leader uint64 }{{0, 0}, {0, 1}, {0, 30}, {50, 50}, {90, 50}, {1000, 1_000_000}, {0, math.MaxUint64}} {
-		x := NewIndex(tc.before, tc.leader, Mutants{})
+		x := NewIndex(tc.before, tc.leader)
 		last := x.Shown(math.MaxUint64)
 		if want := min(tc.before, max(tc.leader, 1)-1); last != want {
 			t.Errorf("%+v: it begins at %d, want %d", tc, last, want)
@@ -211,7 +211,7 @@ func TestIndexStaysBelowTheLeadersAndNeverFalls(t *testing.T) {
 
 // k3s evicts a learner whose index has not advanced for five minutes.
 func TestIndexAdvancesThroughALongCopy(t *testing.T) {
-	x := NewIndex(0, 10_000, Mutants{})
+	x := NewIndex(0, 10_000)
 	for minute := range 60 {
 		before := x.Shown(math.MaxUint64)
 		for range 60 {

@@ -43,7 +43,6 @@ const (
 // Tenure is what a replica has seen of its own ability to lead. The counts are ticks.
 type Tenure struct {
 	ElectionTicks int
-	Mutants       Mutants
 
 	awaited uint64 // an index that the leader had appended, and has not committed
 	waited  int    // for that commit
@@ -78,11 +77,11 @@ func (t *Tenure) Tick(log Log, ticks int) (late bool) {
 
 // Yield decides for a leader whose entries are late. The caller must carry out a step-down.
 func (t *Tenure) Yield(voters Voters, lastChoice bool) Yield {
-	if !voters.othersCanElect() && !t.Mutants.YieldToNobody {
+	if !voters.othersCanElect() {
 		t.excused = t.waited
 		return Stay
 	}
-	if voters.WaitsForCopy() && !t.Mutants.YieldDuringCopy && !t.Mutants.YieldToNobody {
+	if voters.WaitsForCopy() {
 		t.excused = t.waited
 	}
 	live := voters.quorum(func(Voter) bool { return true })
@@ -96,20 +95,20 @@ func (t *Tenure) Yield(voters Voters, lastChoice bool) Yield {
 	default:
 		return Stay
 	}
-	*t = Tenure{ElectionTicks: t.ElectionTicks, Mutants: t.Mutants, doublings: min(t.doublings+1, stepDownDoublingsMax)}
+	*t = Tenure{ElectionTicks: t.ElectionTicks, doublings: min(t.doublings+1, stepDownDoublingsMax)}
 	return decision
 }
 
 func (t *Tenure) hasHeir(voters Voters) bool {
-	return t.Mutants.YieldToNobody || slices.ContainsFunc(voters, func(v Voter) bool { return !v.Local && v.Standing == Normal && !v.NeedsCopy })
+	return slices.ContainsFunc(voters, func(v Voter) bool { return !v.Local && v.Standing == Normal && !v.NeedsCopy })
 }
 
 // Abstains reports whether the replica leaves an election to the others, because it has just stepped down and its longer
 // log would win again. It does so only for a while, since the others may fail to elect anybody.
-func (t *Tenure) Abstains(voters Voters, lastChoice bool) bool {
+func (t *Tenure) Abstains(voters Voters) bool {
 	if t.leaderless >= abstainTimeouts*t.ElectionTicks {
 		return false
 	}
 	steppedDown := t.doublings > 0 && t.sinceStepDown < resignedTimeouts*t.ElectionTicks
-	return steppedDown && voters.othersCanElect() || lastChoice && t.Mutants.Abstain
+	return steppedDown && voters.othersCanElect()
 }

@@ -23,7 +23,7 @@ func (h *Host) claimed(span mvcc.Span) bool {
 			return true
 		}
 	}
-	return !h.cfg.Mutants.NoDiscardClaim && slices.ContainsFunc(h.mu.discards, func(x *discard) bool { return overlaps(x.span, span) })
+	return slices.ContainsFunc(h.mu.discards, func(x *discard) bool { return overlaps(x.span, span) })
 }
 
 // sweep schedules a discard of every span without a claimant. Such data is left by a crash after a snapshot narrowed

@@ -34,10 +34,9 @@ type Config struct {
 	RecoveryDelay time.Duration
 	// Wake asks for a step function to be called soon; optional. Any goroutine calls it, and it must not block
 	// or call the host.
-	Wake    func(Task)
-	GC      GCOptions
-	Logger  *zap.Logger // optional
-	Mutants Mutants     // test hook
+	Wake   func(Task)
+	GC     GCOptions
+	Logger *zap.Logger // optional
 }
 
 // Task names a step function of Host.
@@ -125,23 +124,4 @@ type GCOptions struct {
 type Pins interface {
 	// Allowed returns how far the store may collect. It does not block.
 	Allowed() mvcc.Revision
-}
-
-// Mutants each disable one rule, so that tests can show that its absence is detected.
-type Mutants struct {
-	EmptyChild         bool // D4, G4: a replica that needs a snapshot starts from empty state instead
-	RemoveFirst        bool // C1: versions are collected before the compaction revision is recorded
-	ReuseRestored      bool // G4: a replica is bootstrapped from restored data that may have been discarded
-	DestroyUnlisted    bool // X1: a replica is removed because a directory does not list it, however old that is
-	DiscardFirst       bool // X2: data is dropped before the tombstone is durable
-	TombstoneUnflushed bool // X2: the log is deleted before the splits in it are flushed
-	DiscardMerged      bool // M6: frozen replicas are removed when the directory no longer lists their regions
-	MergeUnflushed     bool // M6: a merged region votes before it has durably replaced the old ones
-	InspectUnflushed   bool // U4: a survivor reports state that a crash would lose
-	NoSweep            bool // X2: data without a claimant survives a restart
-	IgnoreTombstones   bool // X2, X3: a restart, an old directory or a replayed split revives a removed replica
-	NoDiscardClaim     bool // X3: a replica is created in a span that is about to be discarded
-	TransferLocked     bool // T10: leadership is transferred on request during a long attempt
-	ReconcileStale     bool // Q3: a store with orphans reconciles against any directory
-	IgnorePins         bool // C4: versions are collected while an export reads them
 }

@@ -45,7 +45,7 @@ func (h *Host) MayReconcile(o Oracle) bool {
 	h.lifecycle.Lock()
 	ok := h.lifecycle.currency.reconciling || len(h.lifecycle.orphans) == 0
 	h.lifecycle.Unlock()
-	if !ok && o.MultiGroup() && !h.cfg.Mutants.ReconcileStale {
+	if !ok && o.MultiGroup() {
 		if _, current := h.currentRegions(o); !current {
 			return false
 		}

@@ -66,7 +66,7 @@ func (c *collector) due(floor mvcc.Revision, now, grace time.Duration) mvcc.Revi
 
 // unpinned limits a compaction revision to what no export still reads (C4).
 func (h *Host) unpinned(floor mvcc.Revision) mvcc.Revision {
-	if h.cfg.GC.Pins == nil || h.cfg.Mutants.IgnorePins {
+	if h.cfg.GC.Pins == nil {
 		return floor
 	}
 	return min(floor, h.cfg.GC.Pins.Allowed())
@@ -131,9 +131,6 @@ func (c *collection) add(ctx context.Context, r *Replica, threshold mvcc.Revisio
 		return err
 	}
 	to, err := r.recordFloor(ctx, threshold)
-	if c.host.cfg.Mutants.RemoveFirst {
-		to = min(threshold, r.CompleteThrough())
-	}
 	if err != nil || to <= p.through {
 		return err
 	}

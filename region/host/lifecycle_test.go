@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"braid/internal/testonly/mutant"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/region"
@@ -74,50 +75,50 @@ func TestLifecycle(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, want string
-		mutant     Mutants
+		mutant     string
 		run        func(s *testStore)
 	}{
-		{"G4 a moved bootstrap region waits for a snapshot", "5/4? []", Mutants{EmptyChild: true}, func(s *testStore) {
+		{"G4 a moved bootstrap region waits for a snapshot", "5/4? []", "emptychild", func(s *testStore) {
 			s.settle(returned(whole))
 		}},
-		{"G4 a child does not wait for a remote parent", "6/2? []", Mutants{EmptyChild: true}, func(s *testStore) {
+		{"G4 a child does not wait for a remote parent", "6/2? []", "emptychild", func(s *testStore) {
 			s.settle(departed(left), right)
 		}},
-		{"G4 a child waits for a local parent", "5/2 6/2 [az]", Mutants{}, func(s *testStore) {
+		{"G4 a child waits for a local parent", "5/2 6/2 [az]", "", func(s *testStore) {
 			s.fill()
 			s.settle(left, right)
 			s.settle(s.split())
 		}},
-		{"G4 a child outlives a parent that never split", "6/2? []", Mutants{}, func(s *testStore) {
+		{"G4 a child outlives a parent that never split", "6/2? []", "", func(s *testStore) {
 			s.fill()
 			s.settle(departed(left), right)
 		}},
-		{"G4 restored data stays in bootstrap regions", "5/2 [az]", Mutants{}, func(s *testStore) {
+		{"G4 restored data stays in bootstrap regions", "5/2 [az]", "", func(s *testStore) {
 			restore(s)
 			s.settle(whole)
 		}},
-		{"G4 partly discarded restored data is not used", "5/2? [a]", Mutants{ReuseRestored: true}, func(s *testStore) {
+		{"G4 partly discarded restored data is not used", "5/2? [a]", "reuserestored", func(s *testStore) {
 			restore(s)
 			s.settle(left, departed(right))
 			s.crash()
 			s.settle(whole)
 		}},
-		{"X1 an old directory spares a child", "5/2 6/2 [az]", Mutants{DestroyUnlisted: true}, func(s *testStore) {
+		{"X1 an old directory spares a child", "5/2 6/2 [az]", "destroyunlisted", func(s *testStore) {
 			s.fill()
 			s.split()
 			s.settle(whole)
 		}},
-		{"X1 an old directory spares a learner", "5/4 [az]", Mutants{DestroyUnlisted: true}, func(s *testStore) {
+		{"X1 an old directory spares a learner", "5/4 [az]", "destroyunlisted", func(s *testStore) {
 			s.settle(returned(whole))
 			s.install(returned(whole), "az")
 			s.settle(departed(whole))
 		}},
-		{"X1 a child is removed before it has started", "5/2 [a]", Mutants{}, func(s *testStore) {
+		{"X1 a child is removed before it has started", "5/2 [a]", "", func(s *testStore) {
 			s.fill()
 			s.split()
 			s.settle(left, departed(right))
 		}},
-		{"X1 a replica that applied its removal does not restart", "[]", Mutants{IgnoreTombstones: true}, func(s *testStore) {
+		{"X1 a replica that applied its removal does not restart", "[]", "ignoretombstones", func(s *testStore) {
 			s.fill()
 			pos, b := s.Get(parentID).Applied(), s.engine.NewBatch()
 			pos.Descriptor = departed(whole)
@@ -125,14 +126,14 @@ func TestLifecycle(t *testing.T) {
 			s.crash()
 			s.settle(whole)
 		}},
-		{"X2 a crash before the tombstone keeps the data", "5/2 [az]", Mutants{DiscardFirst: true}, func(s *testStore) {
+		{"X2 a crash before the tombstone keeps the data", "5/2 [az]", "discardfirst", func(s *testStore) {
 			s.fill()
 			s.reconcile(departed(whole))
 			s.discard()
 			s.crash()
 			s.settle(whole)
 		}},
-		{"X2 a crash after the tombstone finishes the removal", "[]", Mutants{IgnoreTombstones: true}, func(s *testStore) {
+		{"X2 a crash after the tombstone finishes the removal", "[]", "ignoretombstones", func(s *testStore) {
 			s.fill()
 			s.reconcile(departed(whole))
 			s.discard()
@@ -140,7 +141,7 @@ func TestLifecycle(t *testing.T) {
 			s.crash()
 			s.settle(whole)
 		}},
-		{"X2 a child keeps its state when its parent's log goes", "6/2 [z]", Mutants{TombstoneUnflushed: true}, func(s *testStore) {
+		{"X2 a child keeps its state when its parent's log goes", "6/2 [z]", "tombstoneunflushed", func(s *testStore) {
 			s.fill()
 			s.settle(s.split())
 			s.reconcile(departed(left), right)
@@ -149,18 +150,18 @@ func TestLifecycle(t *testing.T) {
 			s.crash()
 			s.settle(departed(left), right)
 		}},
-		{"X2 a narrower snapshot frees the rest", "5/2 [b]", Mutants{}, func(s *testStore) {
+		{"X2 a narrower snapshot frees the rest", "5/2 [b]", "", func(s *testStore) {
 			s.fill()
 			s.install(left, "b")
 			s.settle(left, departed(right))
 		}},
-		{"X2 a restart frees the rest", "5/2 [b]", Mutants{NoSweep: true}, func(s *testStore) {
+		{"X2 a restart frees the rest", "5/2 [b]", "nosweep", func(s *testStore) {
 			s.fill()
 			s.install(left, "b")
 			s.crash()
 			s.settle(left, departed(right))
 		}},
-		{"X3 a returning region waits for the discard", "5/4 [by]", Mutants{NoDiscardClaim: true}, func(s *testStore) {
+		{"X3 a returning region waits for the discard", "5/4 [by]", "nodiscardclaim", func(s *testStore) {
 			s.fill()
 			if s.reconcile(returned(whole)); s.Get(parentID) == nil {
 				s.settle(returned(whole))
@@ -169,20 +170,20 @@ func TestLifecycle(t *testing.T) {
 			s.settle(returned(whole))
 			s.crash()
 		}},
-		{"X3 a replayed split respects a tombstone", "5/2 [a]", Mutants{IgnoreTombstones: true}, func(s *testStore) {
+		{"X3 a replayed split respects a tombstone", "5/2 [a]", "ignoretombstones", func(s *testStore) {
 			s.settle(left, right)
 			s.settle(left, departed(right))
 			s.crash()
 			s.fill()
 			s.settle(s.split())
 		}},
-		{"X3 an old parent does not overlap its child", "6/2 [z]", Mutants{}, func(s *testStore) {
+		{"X3 an old parent does not overlap its child", "6/2 [z]", "", func(s *testStore) {
 			s.settle(left, right)
 			s.install(right, "z")
 			s.crash()
 			s.settle(whole)
 		}},
-		{"X3 a removed replica installs no snapshot", "[]", Mutants{}, func(s *testStore) {
+		{"X3 a removed replica installs no snapshot", "[]", "", func(s *testStore) {
 			s.fill()
 			staged := s.stage(whole, "by")
 			s.settle(departed(whole))
@@ -190,7 +191,7 @@ func TestLifecycle(t *testing.T) {
 				s.t.Errorf("Install = %v", err)
 			}
 		}},
-		{"X3 a discard waits for MVCC GC", "[]", Mutants{}, func(s *testStore) {
+		{"X3 a discard waits for MVCC GC", "[]", "", func(s *testStore) {
 			s.fill()
 			s.engine.meanwhile = func() {
 				s.reconcile(departed(whole))
@@ -203,15 +204,15 @@ func TestLifecycle(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for _, m := range slices.Compact([]Mutants{{}, c.mutant}) {
-				s := newTestStore(t, Config{Mutants: m})
+			mutant.Compare(t, c.mutant, func(t *testing.T, mutated bool) {
+				s := newTestStore(t, Config{})
 				c.run(s)
-				if got := s.state(); m == (Mutants{}) && got != c.want {
+				if got := s.state(); !mutated && got != c.want {
 					t.Errorf("got %s, want %s", got, c.want)
-				} else if m != (Mutants{}) && got == c.want {
+				} else if mutated && got == c.want {
 					t.Error("the mutant was not detected")
 				}
-			}
+			})
 		})
 	}
 }
@@ -253,15 +254,15 @@ func TestReadRechecksOwnership(t *testing.T) {
 		regionpb.Stopped:       func(s *testStore) { s.settle(departed(whole)) },
 		regionpb.EpochMismatch: func(s *testStore) { s.split(); s.settle(left, departed(right)) },
 	} {
-		for _, mutant := range []bool{false, true} {
-			s := newTestStore(t, Config{Replica: region.Config{Mutants: region.Mutants{NoOwnerRecheck: mutant}}})
+		mutant.Compare(t, "noownerrecheck", func(t *testing.T, mutated bool) {
+			s := newTestStore(t, Config{})
 			s.fill()
 			s.engine.meanwhile = func() { lose(s) }
 			resp, err := s.Get(parentID).TryRead(&regionpb.ReadRequest{})
-			if mutant && (err != nil || len(resp.KVs) == 2) || !mutant && !errors.Is(err, regionpb.ErrorOf(code)) {
-				t.Errorf("%v, mutant %v: got %v, %v", code, mutant, resp, err)
+			if mutated && (err != nil || len(resp.KVs) == 2) || !mutated && !errors.Is(err, regionpb.ErrorOf(code)) {
+				t.Errorf("%v: got %v, %v", code, resp, err)
 			}
-		}
+		})
 	}
 }
 

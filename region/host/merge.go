@@ -54,7 +54,7 @@ func (h *Host) completeMerges(regions []pdpb.Descriptor) error {
 			continue
 		}
 		var err error
-		if attempt := pdpb.AttemptID(owner.ID); region.Frozen(&pos) == attempt && !h.cfg.Mutants.DiscardMerged &&
+		if attempt := pdpb.AttemptID(owner.ID); region.Frozen(&pos) == attempt &&
 			i+1 < len(all) && region.Frozen(new(all[i+1].Applied())) == attempt {
 			err = h.merge(r, all[i+1])
 		} else {
@@ -127,13 +127,13 @@ func (h *Host) writeMerge(left, right *Replica) (pos region.Position, err error)
 		}
 		collected = min(collected, rev)
 	}
-	if pos, err = region.Merge(h.cfg.Engine, batch, &frozen[0], &frozen[1], &h.cfg.Replica.Mutants); err != nil {
+	if pos, err = region.Merge(h.cfg.Engine, batch, &frozen[0], &frozen[1]); err != nil {
 		return pos, err
 	}
 	if err := batch.SetPosition(uint64(pos.Descriptor.ID)|progressBit, binary.BigEndian.AppendUint64(nil, uint64(collected))); err != nil {
 		return pos, err
 	}
-	if err := batch.Commit(); err != nil || h.cfg.Mutants.MergeUnflushed {
+	if err := batch.Commit(); err != nil {
 		return pos, err
 	}
 	return pos, h.cfg.Engine.Flush()

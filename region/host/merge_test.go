@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region"
@@ -32,8 +33,8 @@ func frozenStore(t *testing.T, cfg Config) (s *testStore, merged pdpb.Descriptor
 }
 
 func TestMergedState(t *testing.T) {
-	for _, mutant := range []bool{false, true} {
-		s, merged := frozenStore(t, Config{Replica: region.Config{Mutants: region.Mutants{MergeLowerFloor: mutant}}})
+	mutant.Compare(t, "mergelowerfloor", func(t *testing.T, mutated bool) {
+		s, merged := frozenStore(t, Config{})
 		s.settle(merged)
 		r := s.Get(mergedID)
 		collected, err := r.Collected()
@@ -42,10 +43,10 @@ func TestMergedState(t *testing.T) {
 			t.Errorf("%v at %v, collected through %d", &p.Descriptor, &p, collected)
 		}
 		_, err = r.TryRead(&regionpb.ReadRequest{Rev: 49})
-		if errors.Is(err, regionpb.ErrorOf(regionpb.Compacted)) == mutant {
-			t.Errorf("mutant %t: a read below the left half's compaction revision: %v", mutant, err)
+		if errors.Is(err, regionpb.ErrorOf(regionpb.Compacted)) == mutated {
+			t.Errorf("a read below the left half's compaction revision: %v", err)
 		}
-	}
+	})
 }
 
 func TestMergeSurvivesCrashes(t *testing.T) {

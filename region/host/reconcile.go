@@ -70,23 +70,13 @@ func (h *Host) Reconcile(regions []pdpb.Descriptor) error {
 		return err
 	}
 	h.lifecycle.swept = true
-	if !h.cfg.Mutants.NoSweep {
-		h.sweep()
-	}
+	h.sweep()
 	return nil
 }
 
 // removedBy returns the replicas whose ids the directory has allocated and no longer lists. A region that it lacks
 // proves nothing: the directory may predate the split.
 func (h *Host) removedBy(regions []pdpb.Descriptor) (removed []*Replica) {
-	if h.cfg.Mutants.DestroyUnlisted {
-		return slices.DeleteFunc(h.All(), func(r *Replica) bool {
-			return slices.ContainsFunc(regions, func(d pdpb.Descriptor) bool {
-				_, listed := d.StoreOf(r.self)
-				return d.ID == r.id && listed
-			})
-		})
-	}
 	for i := range regions {
 		if r := h.Get(regions[i].ID); r != nil && regions[i].Removed(r.self) {
 			removed = append(removed, r)
@@ -126,7 +116,7 @@ func (h *Host) create(regions []pdpb.Descriptor) error {
 			if err := h.adoptOrphan(&d); err != nil {
 				return err
 			}
-			if err := h.start(pos, h.cfg.Mutants.EmptyChild); err != nil {
+			if err := h.start(pos, false); err != nil {
 				return err
 			}
 		}
@@ -172,7 +162,7 @@ func (h *Host) bootstrap(positions []region.Position) error {
 // older directory still places here, and after a restart that directory must not bootstrap a replica from the rest.
 // The engine flushes the record before it drops anything.
 func (h *Host) markRestoreUsed(regions []pdpb.Descriptor) error {
-	if h.cfg.Restored == nil || h.cfg.Mutants.ReuseRestored || !slices.ContainsFunc(regions, func(d pdpb.Descriptor) bool { return !unchanged(&d) }) {
+	if h.cfg.Restored == nil || !slices.ContainsFunc(regions, func(d pdpb.Descriptor) bool { return !unchanged(&d) }) {
 		return nil
 	}
 	batch := h.cfg.Engine.NewBatch()

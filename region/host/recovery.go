@@ -22,9 +22,6 @@ import (
 // replicas without a leader is flushed first, because pd relies on it once it has replaced their regions (U4).
 func (h *Host) Inspect(regions []pdpb.Descriptor, asked []pdpb.RegionRecovery) ([]pdpb.Survivor, error) {
 	survivors, leaderless := h.survivors(regions, asked)
-	if h.cfg.Mutants.InspectUnflushed {
-		return survivors, nil
-	}
 	durable, err := h.durableItems(survivors)
 	if err != nil {
 		return nil, err

@@ -35,8 +35,7 @@ type discard struct {
 // tombstoned reports whether a replica was removed from this store. Replica ids only grow and a store has one
 // replica of a region at a time, so a tombstone also covers all lower ids.
 func (h *Host) tombstoned(id pdpb.RegionID, replica raftid.ReplicaID) bool {
-	return !h.cfg.Mutants.IgnoreTombstones &&
-		(h.ending(id) || slices.ContainsFunc(h.cfg.Logs.Destroyed(id), func(dead raftid.ReplicaID) bool { return dead >= replica }))
+	return h.ending(id) || slices.ContainsFunc(h.cfg.Logs.Destroyed(id), func(dead raftid.ReplicaID) bool { return dead >= replica })
 }
 
 // obsolete returns a discard for stored state whose replica must not run, or nil.
@@ -139,7 +138,7 @@ func (h *Host) writeTombstones() error {
 	}
 	// A tombstone deletes the log. A split in it could not be replayed, and its child would lose its state in a crash.
 	// A merge has flushed already.
-	if !h.cfg.Mutants.TombstoneUnflushed && slices.ContainsFunc(stopped, func(x *discard) bool { return x.replica != allReplicas }) {
+	if slices.ContainsFunc(stopped, func(x *discard) bool { return x.replica != allReplicas }) {
 		if err := h.cfg.Engine.Flush(); err != nil {
 			return fmt.Errorf("failed to flush before removing replicas: %w", err)
 		}
@@ -160,7 +159,7 @@ func (h *Host) nextDiscard() *discard {
 	defer h.mu.RUnlock()
 	for _, x := range h.mu.discards {
 		switch {
-		case x.region != 0 && !x.durable.Load() && !h.cfg.Mutants.DiscardFirst:
+		case x.region != 0 && !x.durable.Load():
 		case x.previous != nil && x.previous.Replica.Owns(x.span):
 		case h.heldLocked(x.span):
 		default:

@@ -102,11 +102,6 @@ type Coordinator struct {
 	direct bool
 	asked  bool
 	result Result
-
-	// SkipReaders is a test hook that drops T2: only participants with effects prepare.
-	SkipReaders bool
-	// Unordered is a test hook that drops the order of T5: an eager coordinator waits for others.
-	Unordered bool
 }
 
 // New returns a coordinator of an attempt with n participants, at least one, in the order of their
@@ -116,9 +111,6 @@ type Coordinator struct {
 func New(n int, eager bool) *Coordinator {
 	return &Coordinator{parts: make([]partState, n), ids: make([]regionpb.LockID, n), eager: eager}
 }
-
-// Eager says that locks are to be refused rather than waited for.
-func (c *Coordinator) Eager() bool { return c.eager && !c.Unordered }
 
 // Result is how the attempt ended.
 func (c *Coordinator) Result() Result { return c.result }
@@ -195,10 +187,6 @@ func (c *Coordinator) Evaluated(writes []bool, err error) []Action {
 	}
 	var out []Action
 	for i := range c.parts {
-		if c.SkipReaders && !writes[i] {
-			c.parts[i] = refused
-			continue
-		}
 		c.parts[i] = preparing
 		out = append(out, Action{Prepare, i})
 	}
@@ -267,10 +255,8 @@ func (c *Coordinator) Asked(rev mvcc.Revision, err error) []Action {
 	case errors.Is(err, regionpb.ErrorOf(regionpb.Aborted)):
 		return c.end(c.notExecuted(cause))
 	}
-	for _, p := range c.parts {
-		if p == refused && !c.SkipReaders {
-			return c.end(c.notExecuted(cause))
-		}
+	if slices.Contains(c.parts, refused) {
+		return c.end(c.notExecuted(cause))
 	}
 	if c.direct && slices.Contains(c.parts, preparing) {
 		c.asked = false

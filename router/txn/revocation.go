@@ -40,19 +40,12 @@ type Revocation struct {
 	Term uint64
 	// ListFull reports whether further deletions are counted instead of listed (T8).
 	ListFull func(effects, bytes int) bool
-	Mutants  RevocationMutants
 
 	parts   []RevocationPart
 	live    LeaseRecords            // the leases that this attempt revokes
 	bulk    []*regionpb.DeleteRange // by participant; counts the keys that are not listed
 	effects []regionpb.Effect
 	bytes   int // of the listed effects
-}
-
-// RevocationMutants each disable a rule, so that tests can show that its absence is detected.
-type RevocationMutants struct {
-	NoRecheck bool // L2
-	AnyGrant  bool // L7
 }
 
 // RevocationPart is a participant and its lock request. A lock on a lease covers its keys.
@@ -117,7 +110,7 @@ func (v *Revocation) matching(records LeaseRecords) LeaseRecords {
 	out := make(LeaseRecords, len(records))
 	for i := range v.Leases {
 		l := &v.Leases[i]
-		if rec := records[l.ID]; l.Means(rec) || rec != nil && v.Mutants.AnyGrant {
+		if rec := records[l.ID]; l.Means(rec) {
 			out[l.ID] = rec
 		}
 	}
@@ -165,7 +158,7 @@ func (v *Revocation) Recheck(records LeaseRecords) error {
 		}
 	}
 	for _, l := range v.Leases {
-		if rec := v.live[l.ID]; rec != nil && !coversLease(locked[l.ID], l.ID, rec) && !v.Mutants.NoRecheck {
+		if rec := v.live[l.ID]; rec != nil && !coversLease(locked[l.ID], l.ID, rec) {
 			return fmt.Errorf("%w: lease %x", ErrStalePlan, uint64(l.ID))
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"braid/internal/raftid"
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/watchsvc"
@@ -20,8 +21,8 @@ const hop = 5 * time.Millisecond
 const past = 80
 
 // filtering returns a cluster whose third store has a filter for a watch of key a.
-func filtering(t *testing.T, stores int, m watchsvc.Mutants) (*cluster, *watch) {
-	c := newClusterOf(stores, Config{}, watchsvc.Options{Mutants: m})
+func filtering(t *testing.T, stores int) (*cluster, *watch) {
+	c := newClusterOf(stores, Config{}, watchsvc.Options{})
 	w := c.stores[2].watch(mvcc.Key([]byte("a")), 2)
 	c.write(100, 'b')
 	if w.service.segments[0].upstream.filter.filter == nil {
@@ -72,7 +73,7 @@ func (c *cluster) split(key string, peers ...raftid.StoreID) {
 
 func TestUnwatchedWritesCostNoPolls(t *testing.T) {
 	const writes = 2000
-	c, w := filtering(t, 3, watchsvc.Mutants{})
+	c, w := filtering(t, 3)
 	c.polled = traffic{}
 	c.write(writes, 'b')
 	// Only the polls that show the source to be alive remain.
@@ -88,7 +89,7 @@ func TestUnwatchedWritesCostNoPolls(t *testing.T) {
 }
 
 func TestForgottenFilterIsSentAgain(t *testing.T) {
-	c, w := filtering(t, 3, watchsvc.Mutants{})
+	c, w := filtering(t, 3)
 	c.stores[w.service.sourceOf(nil)-1].service.Server.filters.lru.Purge()
 	c.write(200, 'b')
 	c.polled = traffic{}
@@ -102,23 +103,23 @@ func TestForgottenFilterIsSentAgain(t *testing.T) {
 func TestFilterRules(t *testing.T) {
 	b := mvcc.Key([]byte("b"))
 	for name, tc := range map[string]struct {
-		mutant watchsvc.Mutants
+		mutant string
 		run    func(c *cluster) *watch
 	}{
-		"a new watcher": {watchsvc.Mutants{KeepFilter: true}, func(c *cluster) *watch {
+		"a new watcher": {"keepfilter", func(c *cluster) *watch {
 			w := c.stores[2].watch(b, c.Current()+1)
 			c.write(1, 'b')
 			return w
 		}},
-		"a watcher of the past": {watchsvc.Mutants{ReadFiltered: true}, func(c *cluster) *watch {
+		"a watcher of the past": {"readfiltered", func(c *cluster) *watch {
 			return c.stores[2].watch(b, past)
 		}},
-		"a watcher that the filter has covered only lately": {watchsvc.Mutants{ReadFiltered: true}, func(c *cluster) *watch {
+		"a watcher that the filter has covered only lately": {"readfiltered", func(c *cluster) *watch {
 			c.stores[2].watch(b, c.Current()+1)
 			c.write(200, 'c')
 			return c.stores[2].watch(b, past)
 		}},
-		"the subscriber becomes a source": {watchsvc.Mutants{ServeFiltered: true}, func(c *cluster) *watch {
+		"the subscriber becomes a source": {"servefiltered", func(c *cluster) *watch {
 			earlier, from := c.stores[3].watch(b, past), c.Current()+1
 			c.run(4 * hop)
 			earlier.stream.Close() // leaves a cursor that the window reaches
@@ -133,14 +134,14 @@ func TestFilterRules(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for _, m := range []watchsvc.Mutants{{}, tc.mutant} {
-				c, _ := filtering(t, 4, m)
+			mutant.Compare(t, tc.mutant, func(t *testing.T, mutated bool) {
+				c, _ := filtering(t, 4)
 				w := tc.run(c)
 				c.run(6 * hop)
-				if err := w.readAll(); (err == nil) != (m == watchsvc.Mutants{}) {
-					t.Errorf("with %+v: %v", m, err)
+				if err := w.readAll(); (err != nil) != mutated {
+					t.Errorf("reading all events: %v", err)
 				}
-			}
+			})
 		})
 	}
 }
@@ -156,8 +157,8 @@ func TestMergeRevokesFilters(t *testing.T) {
 			return w.watch(mvcc.Key([]byte("g")), 100+past)
 		}},
 	} {
-		for _, m := range []watchsvc.Mutants{{}, {JoinKeepsFilter: true}} {
-			c := newClusterOf(3, Config{}, watchsvc.Options{Mutants: m})
+		mutant.Compare(t, "joinkeepsfilter", func(t *testing.T, mutated bool) {
+			c := newClusterOf(3, Config{}, watchsvc.Options{})
 			c.split("e")
 			c.stores[2].watch(tc.left, c.Current()+1)
 			right := c.stores[2].watch(mvcc.Key([]byte("f")), c.Current()+1)
@@ -171,16 +172,16 @@ func TestMergeRevokesFilters(t *testing.T) {
 			if n := len(right.service.segments); n != 1 {
 				t.Fatalf("%s: %d segments after the merge", name, n)
 			}
-			if err := tc.pick(right).readAll(); (err == nil) != (m == watchsvc.Mutants{}) {
-				t.Errorf("%s, with %+v: %v", name, m, err)
+			if err := tc.pick(right).readAll(); (err != nil) != mutated {
+				t.Errorf("%s: %v", name, err)
 			}
-		}
+		})
 	}
 }
 
 // Each new watcher revokes the filter, and so discards a response.
 func TestArrivingWatchersStarveNobody(t *testing.T) {
-	c, w := filtering(t, 3, watchsvc.Mutants{})
+	c, w := filtering(t, 3)
 	for i := range 300 {
 		w.watch(mvcc.Key([]byte{'c', byte(i / 100), byte(i % 100)}), c.Current()+1)
 		c.put('a', 'b')
@@ -209,8 +210,8 @@ func TestWaitingEndsALazyPoll(t *testing.T) {
 			return func() bool { return w.readAll() == nil }
 		},
 	} {
-		for _, m := range []Mutants{{}, {StayLazy: true}} {
-			c := newCluster(Config{Mutants: m}, 0)
+		mutant.Compare(t, "staylazy", func(t *testing.T, mutated bool) {
+			c := newCluster(Config{}, 0)
 			c.split("e", 1, 3)
 			w := c.stores[2].watch(mvcc.Span{Start: []byte("d"), End: []byte("f")}, c.Current()+1)
 			c.write(int(3*eagerFor/hop), 'b')
@@ -223,10 +224,10 @@ func TestWaitingEndsALazyPoll(t *testing.T) {
 			}
 			served := wait(c, w)
 			c.run(4 * hop) // the hub's turn, and one round trip
-			if served() == m.StayLazy {
-				t.Errorf("%s with %+v: served is %v", name, m, m.StayLazy)
+			if served() == mutated {
+				t.Errorf("%s: served is %v", name, mutated)
 			}
-		}
+		})
 	}
 }
 

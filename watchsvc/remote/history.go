@@ -165,7 +165,7 @@ func (r *historyRead) fetch(ctx context.Context, i int, from mvcc.EventID, to mv
 func (r *historyRead) mergeLocal(ctx context.Context, from, to mvcc.EventID, fetched []*mvcc.Version, fn func(*mvcc.Version) error) (err error) {
 	// The engine may hold keys that are read remotely: a replica is arriving or leaving.
 	selected := r.isLocal
-	if len(r.remote) == 0 && !r.gaps || r.history.cfg.Mutants.UnownedHistory {
+	if len(r.remote) == 0 && !r.gaps {
 		selected = nil
 	}
 	if len(r.local) > 0 || selected == nil {

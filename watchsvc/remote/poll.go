@@ -129,9 +129,6 @@ func newPoll(s *Service, sub *subscription, current mvcc.Revision) *poll {
 	for _, g := range p.segments {
 		region, after := s.regionOf(g.span.Start), g.feed.Through()
 		firstPoll := g.upstream.poll == nil
-		if s.cfg.Mutants.DropCursor && firstPoll {
-			after = max(after, current)
-		}
 		// A response shows whether the region has a leader, and streams that require one end soon.
 		doubtful := g.leaderless.Load() || g.upstream.failed
 		p.behind = p.behind || doubtful || after < current

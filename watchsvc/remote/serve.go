@@ -59,7 +59,7 @@ func (s *Server) ServeRead(ctx context.Context, method uint8, payload []byte) ([
 // applies the compaction revision, which current watchers outlast (W5).
 func (s *Server) recheck(h holding) (floor mvcc.Revision, owned bool) {
 	now := s.table.holding(h.replica.id)
-	owned = now.replica == h.replica && now.span.Covers(h.span) || s.cfg.Mutants.NoOwnershipCheck
+	owned = now.replica == h.replica && now.span.Covers(h.span)
 	return h.replica.Applied().Floor, owned
 }
 

@@ -93,20 +93,8 @@ type Config struct {
 	FilterEvents int
 	// ElectionTimeout, if above a second, lengthens the timeouts in proportion.
 	ElectionTimeout time.Duration
-	Mutants         Mutants
 	// Avoid reports whether a store's standing is not normal, so that its events may be late (K8). It may be nil.
 	Avoid func(raftid.StoreID) bool
-}
-
-// Mutants each disable a rule, so that tests can show that its absence is detected.
-type Mutants struct {
-	NoReset          bool // W3: events that a snapshot skipped are not read from history
-	DropCursor       bool // W4: a remote source starts at the newest revision, not at the span's cursor
-	UnownedHistory   bool // W4: history includes whatever the engine holds, even for spans read remotely
-	NoOwnershipCheck bool // X4: ownership is not checked again after a read
-	StayLazy         bool // W12: a poll waits for events although something waits for its regions to advance
-
-	FailedPollIsLeaderless bool // K15: a poll that fails means that its regions have no leader
 }
 
 // Service feeds a store's hub. Except for Step, its methods may be called from any goroutine.

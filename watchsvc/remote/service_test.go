@@ -10,6 +10,7 @@ import (
 
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -32,10 +33,10 @@ func (c *cluster) reshape(rng *rand.Rand, key []byte) {
 
 // churn has replicas arrive, lag, split, merge and leave while directories lag independently. The first
 // store keeps every region, so that the history is always somewhere.
-func churn(seed uint64, mutants Mutants, hubMutants watchsvc.Mutants) error {
+func churn(seed uint64) error {
 	rng := rand.New(rand.NewPCG(seed, 0))
-	cfg := Config{PageBytes: 200, FilterEvents: 1, Mutants: mutants}
-	c := newClusterOf(3, cfg, watchsvc.Options{WindowBytes: 1 << (10 + rng.IntN(8)), Mutants: hubMutants})
+	cfg := Config{PageBytes: 200, FilterEvents: 1}
+	c := newClusterOf(3, cfg, watchsvc.Options{WindowBytes: 1 << (10 + rng.IntN(8))})
 	anyKey := func() []byte { return []byte{keys[rng.IntN(len(keys))]} }
 	recent := func() mvcc.Revision { return max(1, c.Current()-mvcc.Revision(rng.IntN(12))) }
 	remove := func(s *store) {
@@ -106,21 +107,23 @@ const churnSeeds = 200
 
 func TestSourcesChange(t *testing.T) {
 	for seed := range uint64(churnSeeds) {
-		if err := churn(seed, Mutants{}, watchsvc.Mutants{}); err != nil {
+		if err := churn(seed); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
 }
 
 func TestMutantsAreDetected(t *testing.T) {
-	for _, m := range []Mutants{{NoReset: true}, {DropCursor: true}, {UnownedHistory: true}, {NoOwnershipCheck: true}} {
-		detected := false
-		for seed := uint64(0); seed < churnSeeds && !detected; seed++ {
-			detected = errors.Is(churn(seed, m, watchsvc.Mutants{}), errWrongResult)
-		}
-		if !detected {
-			t.Errorf("%+v was not detected", m)
-		}
+	for _, name := range []string{"noreset", "dropcursor", "unownedhistory", "historynorecheck"} {
+		t.Run(name, func(t *testing.T) {
+			mutant.Set(t, name)
+			for seed := range uint64(churnSeeds) {
+				if errors.Is(churn(seed), errWrongResult) {
+					return
+				}
+			}
+			t.Error("not detected")
+		})
 	}
 }
 

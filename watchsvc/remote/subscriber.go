@@ -113,7 +113,7 @@ func (s *Service) sendPolls(now time.Duration, send Send) (next time.Duration) {
 	}
 	current := s.cfg.Order.Current()
 	for _, sub := range s.subscriptions {
-		eager := sub.eager(now) && !s.cfg.Mutants.StayLazy
+		eager := sub.eager(now)
 		if sub.inflight != nil && sub.inflight.outdated(sub.segments, current, eager) {
 			sub.stop(now)
 			sub.replaced = true
@@ -265,7 +265,7 @@ func (s *Service) replaceFailed(g *segment, now time.Duration) {
 	up.fail(now)
 	up.retryAt = now + pollRetry
 	switch {
-	case now-up.failedAt >= unreachableAfter || s.cfg.Mutants.FailedPollIsLeaderless:
+	case now-up.failedAt >= unreachableAfter:
 		up.votersDown, up.reportUntil = false, 0
 		g.leaderless.Store(true)
 	case !s.quorumIsUp(g):

@@ -186,7 +186,7 @@ func (s *Service) Attach(pos *regionpb.Position, local Replica) {
 		}
 		g.holder = r
 		cursor := g.feed.Through()
-		if pos.Revision > cursor && !s.cfg.Mutants.NoReset {
+		if pos.Revision > cursor {
 			g.feed.Reset(pos.Revision) // W3
 		}
 		// Watchers keep their remote source while a new replica catches up.

@@ -38,7 +38,7 @@ func (s *Service) lossCount() uint64 { return s.losses.Load() }
 // lostKeys reports whether a local replica gave up keys since lossCount had the given value. What was
 // read from the engine meanwhile may then lack discarded data (X4).
 func (s *Service) lostKeys(since uint64) bool {
-	return s.losses.Load() != since && !s.cfg.Mutants.NoOwnershipCheck
+	return s.losses.Load() != since
 }
 
 // holding is what a local replica held at one moment.

@@ -7,7 +7,6 @@ import (
 
 	"braid/internal/raftid"
 	"braid/pd"
-	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/wal"
 	"braid/region"
@@ -46,7 +45,7 @@ func findConversion(survivors []*survivor) (*wal.Position, error) {
 	for _, s := range survivors {
 		table := s.identity.Table
 		if c := s.log.Group(raftid.PDGroup).Checkpoint(); c != nil && !table.MultiGroup() {
-			m, err := pd.LoadMachine(c.Data, order.Mutants{})
+			m, err := pd.LoadMachine(c.Data)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", s.dir, err)
 			}

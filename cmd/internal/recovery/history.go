@@ -56,7 +56,7 @@ type history struct {
 }
 
 func emptyHistory() *history {
-	return &history{machine: pd.NewMachine(order.Mutants{}), items: itemSet{}}
+	return &history{machine: pd.NewMachine(), items: itemSet{}}
 }
 
 // readHistory replays pd's log from its checkpoint through an index. An undecided early cut is left out.
@@ -64,7 +64,7 @@ func readHistory(ctx context.Context, log *wal.GroupLog, through uint64) (*histo
 	h, next := emptyHistory(), uint64(1)
 	if c := log.Checkpoint(); c != nil {
 		var err error
-		if h.machine, err = pd.LoadMachine(c.Data, order.Mutants{}); err != nil {
+		if h.machine, err = pd.LoadMachine(c.Data); err != nil {
 			return nil, err
 		}
 		for _, d := range h.machine.Directory().Regions {

@@ -33,7 +33,7 @@ func (s *survivor) completeMerge(i int, h *history) (merged bool, err error) {
 	}
 	batch := s.state.NewBatch()
 	defer batch.Close()
-	pos, err := region.Merge(s.state, batch, left, right, &region.Mutants{})
+	pos, err := region.Merge(s.state, batch, left, right)
 	if err == nil {
 		err = batch.Commit()
 	}

@@ -21,7 +21,7 @@ import (
 // replace continues the story: an online recovery replaces regions by successors on a store, and returns the last.
 func (s *story) replace(t *testing.T, store raftid.StoreID, source pdpb.Source, ids ...pdpb.RegionID) (successor pdpb.Descriptor) {
 	s.append(raftid.PDGroup, (&pd.Entry{Cut: &order.CutProposal{Events: []order.Event{{Kind: order.EventAllocIDs, N: 10}}}}).Append(nil)) // those of the story
-	m := pd.NewMachine(order.Mutants{})
+	m := pd.NewMachine()
 	for _, e := range s.logs[raftid.PDGroup] {
 		_, err := m.Apply(e.Data)
 		must(t, err)

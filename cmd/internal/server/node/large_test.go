@@ -18,7 +18,6 @@ import (
 	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd"
-	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/region"
 	"braid/region/regionpb"
@@ -123,7 +122,7 @@ func TestBulkEffectsEqualListedOnes(t *testing.T) {
 				}
 			}
 			if state := n.n.host.Get(raftid.FirstRegion).Applied().Meta; len(state) > 0 {
-				m := mustDo[*pd.Machine](t)(pd.LoadMachine(state, order.Mutants{}))
+				m := mustDo[*pd.Machine](t)(pd.LoadMachine(state))
 				kept := m.Core().String()
 				if m.Core().ForgetDecisions(32); m.Core().String() != kept {
 					t.Errorf("the position grows with each attempt:\n%s", kept)

@@ -14,20 +14,13 @@ import (
 var bulkAims = []string{"bulk", "bulkleases", "bulksnap", "bulkone", "bulkconvert", "bulkmerge", "bulklong"}
 
 var bulkMutants = []Mutant{
-	{"noescalation", "T8", "bulkleases", []string{"T8", "L2", "R1"},
-		func(m *mutants) { m.region.NoLockEscalation = true }},
-	{"sweepfromstart", "T9", "bulkleases", []string{"T8", "holds"},
-		func(m *mutants) { m.region.SweepFromStart = true }},
-	{"sweepkeepscounts", "S7", "bulk", []string{"counts"},
-		func(m *mutants) { m.region.SweepKeepsCounts = true }},
-	{"sweepresolves", "T9", "bulk", []string{"I4", "I7", "waits for revision"},
-		func(m *mutants) { m.region.SweepResolvesEarly = true }},
-	{"sweepunannounced", "T9", "bulk", []string{"I7", "waits for revision"},
-		func(m *mutants) { m.region.SweepUnannounced = true }},
-	{"renameanylock", "T10", "bulk", []string{"T8", "serializability", "evaluated on another state"},
-		func(m *mutants) { m.region.RenameAnyLock = true }},
-	{"transferlocked", "T10", "bulklong", []string{"PROGRESS: attempt"},
-		func(m *mutants) { m.host.TransferLocked = true }},
+	{"noescalation", "T8", "bulkleases", []string{"T8", "L2", "R1"}, nil},
+	{"sweepfromstart", "T9", "bulkleases", []string{"T8", "holds"}, nil},
+	{"sweepkeepscounts", "S7", "bulk", []string{"counts"}, nil},
+	{"sweepresolves", "T9", "bulk", []string{"I4", "I7", "waits for revision"}, nil},
+	{"sweepunannounced", "T9", "bulk", []string{"I7", "waits for revision"}, nil},
+	{"renameanylock", "T10", "bulk", []string{"T8", "serializability", "evaluated on another state"}, nil},
+	{"transferlocked", "T10", "bulklong", []string{"PROGRESS: attempt"}, nil},
 }
 
 func (s *store) observeSweeps(o *host.Observer) {

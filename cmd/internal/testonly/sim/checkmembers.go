@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"braid/internal/raftid"
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -141,7 +142,7 @@ func (c *checker) peersChanged(d *pdpb.Descriptor) {
 // replicaStopped is told when a store stops a replica in order to destroy it.
 func (c *checker) replicaStopped(g *group) {
 	w := c.w
-	if w.aim.convert > 0 && g.id == raftid.PDGroup && (g.g.NeedsState() || w.mut.pd.Reseed) {
+	if w.aim.convert > 0 && g.id == raftid.PDGroup && (g.g.NeedsState() || mutant.On("reseed")) {
 		return // it may restart from the seed (V3)
 	}
 	w.stats.Destroyed++

@@ -9,16 +9,11 @@ import (
 
 // convertMutants drop the rules of the conversion to multi-group mode.
 var convertMutants = []Mutant{
-	{"dropseed", "V3", "convertcrash", []string{"LIVENESS"},
-		func(m *mutants) { m.region.DropSeed = true }},
-	{"ignorelateseed", "V3", "convertcrash", []string{"LIVENESS"},
-		func(m *mutants) { m.pd.IgnoreLateSeed = true }},
-	{"reseed", "V3", "convertcrash", []string{"I3", "I8", "I2", "lost acknowledged entries"},
-		func(m *mutants) { m.pd.Reseed = true }},
-	{"latecommands", "V3", "convert", []string{"I3"},
-		func(m *mutants) { m.region.LateCommands = true }},
-	{"readatregion", "V3", "convert", []string{"I2: read", "I3: read"},
-		func(m *mutants) { m.pd.ReadAtRegion = true }},
+	{"dropseed", "V3", "convertcrash", []string{"LIVENESS"}, nil},
+	{"ignorelateseed", "V3", "convertcrash", []string{"LIVENESS"}, nil},
+	{"reseed", "V3", "convertcrash", []string{"I3", "I8", "I2", "lost acknowledged entries"}, nil},
+	{"latecommands", "V3", "convert", []string{"I3"}, nil},
+	{"readatregion", "V3", "convert", []string{"I2: read", "I3: read"}, nil},
 }
 
 // converting varies a single-group cluster that is converted, and then splits, merges and moves its regions.

@@ -11,18 +11,18 @@ import (
 )
 
 var (
-	seeds     = flag.Int("sim.seeds", len(aimNames), "how many seeds TestSeeds runs")
-	each      = flag.Int("sim.each", 0, "seeds of each scenario that -sim.aim selects, in place of -sim.seeds")
-	firstOne  = flag.Uint64("sim.seed", 1, "the first seed; with -sim.seeds=1 the one to replay")
-	fresh     = flag.Bool("sim.fresh", false, "draw the first seed at random and print it, in place of -sim.seed")
-	steps     = flag.Int("sim.steps", 3000, "steps of a run, before healing")
-	aimFlag   = flag.String("sim.aim", "all", "the aim of the schedules: all, membership, merges, large, direct, early-cuts, recovery, overloads, health, shared-reads, or one of the names in aims; empty is the plain one")
-	faults    = flag.String("sim.faults", "mixed", "mild, harsh, or mixed, in which the seeds of each scenario alternate")
-	mutant    = flag.String("sim.mutant", "", "drop this rule")
-	trace     = flag.Bool("sim.trace", false, "print every step of the run")
-	twice     = flag.Bool("sim.replay", false, "also check that each seed of TestSeeds repeats exactly")
-	keepGoing = flag.Bool("sim.keepgoing", false, "do not stop at the first seed that fails")
-	hunt      = flag.Int("sim.hunt", 200, "how many seeds TestMutants may use for each mutant")
+	seeds      = flag.Int("sim.seeds", len(aimNames), "how many seeds TestSeeds runs")
+	each       = flag.Int("sim.each", 0, "seeds of each scenario that -sim.aim selects, in place of -sim.seeds")
+	firstOne   = flag.Uint64("sim.seed", 1, "the first seed; with -sim.seeds=1 the one to replay")
+	fresh      = flag.Bool("sim.fresh", false, "draw the first seed at random and print it, in place of -sim.seed")
+	steps      = flag.Int("sim.steps", 3000, "steps of a run, before healing")
+	aimFlag    = flag.String("sim.aim", "all", "the aim of the schedules: all, membership, merges, large, direct, early-cuts, recovery, overloads, health, shared-reads, or one of the names in aims; empty is the plain one")
+	faults     = flag.String("sim.faults", "mixed", "mild, harsh, or mixed, in which the seeds of each scenario alternate")
+	mutantFlag = flag.String("sim.mutant", "", "drop this rule")
+	trace      = flag.Bool("sim.trace", false, "print every step of the run")
+	twice      = flag.Bool("sim.replay", false, "also check that each seed of TestSeeds repeats exactly")
+	keepGoing  = flag.Bool("sim.keepgoing", false, "do not stop at the first seed that fails")
+	hunt       = flag.Int("sim.hunt", 200, "how many seeds TestMutants may use for each mutant")
 
 	noPolicies = flag.Bool("sim.nopolicies", false, "run the health scenarios without standings, early cuts and the scheduler")
 	storeSeeds = flag.Bool("sim.storeseeds", false, "store the seeds with which TestMutants catches the mutants")
@@ -48,12 +48,12 @@ func checkFlags() error {
 	if !slices.Contains([]string{"mild", "harsh", "mixed"}, *faults) {
 		return fmt.Errorf("unknown -sim.faults %q; use mild, harsh or mixed", *faults)
 	}
-	if _, ok := mutantByName(*mutant); !ok {
+	if _, ok := mutantByName(*mutantFlag); !ok {
 		var names []string
 		for _, m := range Mutants {
 			names = append(names, m.Name)
 		}
-		return fmt.Errorf("unknown -sim.mutant %q\nmutants: %q", *mutant, slices.Sorted(slices.Values(names)))
+		return fmt.Errorf("unknown -sim.mutant %q\nmutants: %q", *mutantFlag, slices.Sorted(slices.Values(names)))
 	}
 	return nil
 }

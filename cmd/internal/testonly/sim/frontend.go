@@ -43,7 +43,7 @@ func newFrontend(s *store) *frontend {
 	opts := router.Options{
 		// Where progress is checked, a timeout must not end a deadlock.
 		RequestTimeout: requestTimeout * time.Duration(max(1, w.aim.patience)),
-		RetryMin:       2 * routerStep, RetryMax: 16 * routerStep, Jitter: w.jitter, Mutants: w.mut.router,
+		RetryMin:       2 * routerStep, RetryMax: 16 * routerStep, Jitter: w.jitter,
 		GetScheduler: getScheduler{f}, OnSharedRead: f.countSharedRead,
 	}
 	if w.aim.productTimers() {

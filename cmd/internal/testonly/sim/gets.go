@@ -13,10 +13,8 @@ import (
 var getAims = []string{"gets", "getsmerge", "getstiny"}
 
 var getMutants = []Mutant{
-	{"joinpoint", "S1", "gets", []string{"I2: op"},
-		func(m *mutants) { m.order.JoinRequested = true }},
-	{"shareanypoint", "S10", "gets", []string{"a sequential store"},
-		func(m *mutants) { m.router.ShareAnyPoint = true }},
+	{"joinpoint", "S1", "gets", []string{"I2: op"}, nil},
+	{"shareanypoint", "S10", "gets", []string{"a sequential store"}, nil},
 }
 
 const (

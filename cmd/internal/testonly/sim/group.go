@@ -51,7 +51,7 @@ func (s raftStore) AddGroup(cfg raftstore.GroupConfig) (err error) {
 	}
 	g := &group{s: s.store, id: cfg.ID, self: cfg.Replica, machine: cfg.Machine, ready: true}
 	g.replica, _ = cfg.Machine.(*region.Replica)
-	cfg.ElectionTicks, cfg.HeartbeatTicks, cfg.Mutants = 10, 1, &s.w.mut.raft
+	cfg.ElectionTicks, cfg.HeartbeatTicks = 10, 1
 	s.limitGroup(&cfg)
 	if s.w.aim.control { // only these schedules detect failures
 		cfg.Alive = s.alive

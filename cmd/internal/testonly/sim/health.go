@@ -21,28 +21,19 @@ import (
 var healthAims = []string{"healthfailover", "healthcopy", "healthequal", "healthrolling", "healthfaults", "healthwatch", "healthrest", "healthstop"}
 
 var healthMutants = []Mutant{
-	{"lastchoiceabstains", "K9", "healthfailover", []string{"K9"},
-		func(m *mutants) { m.raft.Standing.Abstain = true }},
-	{"yieldtonobody", "K10", "healthfailover", []string{"K10"},
-		func(m *mutants) { m.raft.Standing.YieldToNobody = true }},
-	{"yieldduringcopy", "K11", "healthcopy", []string{"K11: the copy"},
-		func(m *mutants) { m.raft.Standing.YieldDuringCopy = true }},
+	{"lastchoiceabstains", "K9", "healthfailover", []string{"K9"}, nil},
+	{"yieldtonobody", "K10", "healthfailover", []string{"K10"}, nil},
+	{"yieldduringcopy", "K11", "healthcopy", []string{"K11: the copy"}, nil},
 	{"earlywithonedown", "K11", "healthfailover", []string{"K11: region"},
-		func(m *mutants) { m.raft.EarlyWhileBehind, m.uncheckedEarlyParts = true, true }},
-	{"plannedrestarts", "K12", "healthequal", []string{"K12"},
-		func(m *mutants) { m.raft.Standing.CountPlannedRestarts = true }},
+		func(m *mutants) { m.product, m.uncheckedEarlyParts = []string{"earlywhilebehind"}, true }},
+	{"plannedrestarts", "K12", "healthequal", []string{"K12"}, nil},
 	{"uncountedcopies", "K12", "healthequal", []string{"K12"},
 		func(m *mutants) { m.uncountedCopies = true }},
-	{"renewpenalty", "K13", "healthrest", []string{"K13"},
-		func(m *mutants) { m.raft.Standing.RenewOnAnyComplaint = true }},
-	{"showindex", "K14", "healthrolling", []string{"K14"},
-		func(m *mutants) { m.raft.Standing.ShowIndex = true }},
-	{"failedpoll", "K15", "healthwatch", []string{"K15"},
-		func(m *mutants) { m.sources.FailedPollIsLeaderless = true }},
-	{"stoplagging", "N11", "healthstop", []string{"N11"},
-		func(m *mutants) { m.stop.CountLagging = true }},
-	{"stopduringmove", "N11", "healthstop", []string{"N11"},
-		func(m *mutants) { m.stop.IgnoreMoves = true }},
+	{"renewpenalty", "K13", "healthrest", []string{"K13"}, nil},
+	{"showindex", "K14", "healthrolling", []string{"K14"}, nil},
+	{"failedpoll", "K15", "healthwatch", []string{"K15"}, nil},
+	{"stoplagging", "N11", "healthstop", []string{"N11"}, nil},
+	{"stopduringmove", "N11", "healthstop", []string{"N11"}, nil},
 }
 
 const (

@@ -23,7 +23,7 @@ func TestPoliciesDoNoHarm(t *testing.T) {
 		for i := range uint64(*compared) {
 			var unserved [2]time.Duration
 			for j, off := range []bool{false, true} {
-				cfg := Config{Seed: *firstOne + i, Steps: *steps, Aim: name, Mutant: *mutant, NoPolicies: off}
+				cfg := Config{Seed: *firstOne + i, Steps: *steps, Aim: name, Mutant: *mutantFlag, NoPolicies: off}
 				res := run(t, cfg)
 				if res.Err != nil {
 					t.Errorf("%s, seed %d: %v\nreplay: %s", name, cfg.Seed, res.Err, replayCommand(cfg))

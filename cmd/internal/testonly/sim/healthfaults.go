@@ -49,7 +49,7 @@ func (h *healthRun) stop(s *store) {
 		}
 		h.await(electionTimeout, func() bool { return len(n.led()) == 0 })
 	}
-	n.history = n.history.Stop(n.shownIndex(), h.w.mut.raft.Standing)
+	n.history = n.history.Stop(n.shownIndex())
 	s.disk.Flush(-1)
 	h.kill(s)
 }

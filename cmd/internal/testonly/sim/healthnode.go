@@ -58,7 +58,7 @@ func (h *healthRun) started(s *store) {
 		n.shortest[to] = time.Millisecond + 2*h.net.distance(s.i, to)
 	}
 	n.catchUp.TargetFor = targetFor
-	cfg := standing.Config{Rest: placement.DefaultPolicy().Rest, ElectionTimeout: electionTimeout, Mutants: h.w.mut.raft.Standing}
+	cfg := standing.Config{Rest: placement.DefaultPolicy().Rest, ElectionTimeout: electionTimeout}
 	n.judge = standing.NewJudge(cfg, n.history, h.wallClock())
 }
 
@@ -211,7 +211,7 @@ func (n *healthNode) checkCaughtUp() {
 		return
 	}
 	if leader := n.h.leaderOf(raftid.PDGroup); !n.held && leader != nil {
-		n.index, n.held = standing.NewIndex(n.history.Index, leader.g.Status().Committed, w.mut.raft.Standing), true
+		n.index, n.held = standing.NewIndex(n.history.Index, leader.g.Status().Committed), true
 	}
 	target, ok := n.catchUp.Target(w.now)
 	if !ok {

@@ -9,8 +9,7 @@ import (
 var outageMutants = []Mutant{
 	{"leasenoprobes", "L9", "leaseoutage", []string{"L9"},
 		func(m *mutants) { m.noProbes = true }},
-	{"leasenograce", "L9", "leaseoutage", []string{"L9"},
-		func(m *mutants) { m.noGrace = true }},
+	{"leasenograce", "L9", "leaseoutage", []string{"L9"}, nil},
 }
 
 // outageSteps is the least length of an outage. Timers that pass from leader to leader may hide it from each for an

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/internal/testonly/mutant"
 	"braid/leasesvc"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -62,8 +63,6 @@ func (w *World) leaseOptions() leasesvc.Options {
 
 func (s *store) openLeases() {
 	s.leases, s.confirmingRegion = leasesvc.New(s.w.leaseOptions()), map[pdpb.RegionID]bool{}
-	s.leases.NoExtend, s.leases.NoConfirm, s.leases.RenewEnding = s.w.mut.noExtend, s.w.mut.noConfirm, s.w.mut.renewEnding
-	s.leases.NoHandover, s.leases.NoGrace = s.w.mut.noHandover, s.w.mut.noGrace
 	s.probing, s.probeWasLate = false, false
 	s.origin = time.Duration(s.w.rng.IntN(1e6)) * time.Millisecond
 	s.loads, s.confirming, s.expiring = nil, map[pdpb.RegionID]bool{}, nil
@@ -170,7 +169,7 @@ func (s *store) carryOut(list []leasesvc.Action) {
 	}
 	var leases []regionpb.LeaseLeft
 	for _, a := range list {
-		if s.w.mut.router.Revocation.AnyGrant {
+		if mutant.On("leaseanygrant") {
 			a.Grant = 0
 		}
 		leases = append(leases, regionpb.LeaseLeft{ID: a.ID, Grant: a.Grant, Remaining: a.Remaining})

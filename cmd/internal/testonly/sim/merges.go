@@ -14,20 +14,13 @@ import (
 
 // mergeMutants drop the rules of merges.
 var mergeMutants = []Mutant{
-	{"freezeunflushed", "M5", "merge", []string{"M5"},
-		func(m *mutants) { m.region.FreezeUnflushed = true }},
-	{"freezeendswithterm", "M5", "mergeleases", []string{"M5"},
-		func(m *mutants) { m.region.FreezeEndsWithTerm = true }},
-	{"discardmerged", "M6", "merge", []string{"LIVENESS", "has no other replica"},
-		func(m *mutants) { m.host.DiscardMerged = true }},
-	{"mergeunflushed", "M6", "merge", []string{"M6"},
-		func(m *mutants) { m.host.MergeUnflushed = true }},
-	{"silentend", "M7", "merge", []string{"M7", "I7"},
-		func(m *mutants) { m.pd.SilentEnd = true }},
-	{"keepregistrations", "M8", "mergeleases", []string{"M8", "L2"},
-		func(m *mutants) { m.region.MergeKeepsRegistrations = true }},
-	{"frozenleaseterm", "M8", "mergeleases", []string{"M8", "L5"},
-		func(m *mutants) { m.region.FrozenLeaseTerm = true }},
+	{"freezeunflushed", "M5", "merge", []string{"M5"}, nil},
+	{"freezeendswithterm", "M5", "mergeleases", []string{"M5"}, nil},
+	{"discardmerged", "M6", "merge", []string{"LIVENESS", "has no other replica"}, nil},
+	{"mergeunflushed", "M6", "merge", []string{"M6"}, nil},
+	{"silentend", "M7", "merge", []string{"M7", "I7"}, nil},
+	{"keepregistrations", "M8", "mergeleases", []string{"M8", "L2"}, nil},
+	{"frozenleaseterm", "M8", "mergeleases", []string{"M8", "L5"}, nil},
 }
 
 // firstAttempt keeps the ids of transactions apart from those that pd gives to merges.

@@ -15,7 +15,7 @@ import (
 func (s *store) startOracle(regions *host.Config) (err error) {
 	w := s.w
 	options := w.aim.clientTimes()
-	options.Self, options.Session, options.BatchMax, options.Mutants = s.id, s.life<<20, w.aim.batchMax(), w.mut.order
+	options.Self, options.Session, options.BatchMax = s.id, s.life<<20, w.aim.batchMax()
 	if w.health != nil {
 		options.Avoid = s.avoids
 	}
@@ -27,6 +27,7 @@ func (s *store) startOracle(regions *host.Config) (err error) {
 	})
 	limits, cutter := w.aim.pdLimits()
 	limits.EarlyPauseTicks = 1
+	limits.DecisionsMax = 6 // so that schedules reach forgotten attempts
 	log, orderWAL := s.disk.Log(raftid.PDGroup), s.disk.SharedFsync
 	s.disk.SetPriority(raftid.PDGroup)
 	if w.mut.priorityInSharedFsync {
@@ -37,7 +38,7 @@ func (s *store) startOracle(regions *host.Config) (err error) {
 			Store: s.id, Life: s.life, Sender: simNet{s}, Net: simNet{s}, Limits: limits, Cutter: cutter,
 			OrderWAL: orderWAL,
 			OnApply:  func(index, term uint64, e *pd.Entry, res pd.Result) { w.check.cutApplied(s, index, term, e, res) },
-			Mutants:  &w.mut.pd, Fates: s.client.Fates, Metrics: pd.Metrics{EarlyCut: s.earlyCutPassed},
+			Fates:    s.client.Fates, Metrics: pd.Metrics{EarlyCut: s.earlyCutPassed},
 		},
 		Group: raftstore.GroupConfig{Log: log}, Groups: raftStore{s}, Client: pdClient{s.client, s}, Tombstones: log.Destroyed(),
 	}
@@ -54,9 +55,6 @@ func (s *store) startOracle(regions *host.Config) (err error) {
 	regions.Replica.SharedFsync = s.pd.SharedFsync
 	if w.mut.sharedFsync {
 		regions.Replica.SharedFsync = func() bool { return true }
-	}
-	if w.mut.storeMark {
-		regions.Replica.Mutants.StoreMark = s.client.Mark
 	}
 	both := pd.OracleConfig{Client: s.client, Host: s.pd}
 	if w.aim.oneGroup {

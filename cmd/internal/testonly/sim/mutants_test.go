@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"braid/internal/testonly/mutant"
 )
 
 // mutantSeedsFile has the seed that last caught each mutant. An outdated one only costs time.
@@ -14,14 +16,14 @@ const mutantSeedsFile = "testdata/mutant-seeds.json"
 
 // TestMutants drops one rule at a time and wants each loss noticed, by a symptom of that rule.
 func TestMutants(t *testing.T) {
-	skipIfShort(t)
+	mutant.Require(t)
 	stored := readMutantSeeds(t)
 	current := map[string]uint64{}
 	outdated := 0
 	for _, m := range Mutants {
 		first := max(stored[m.Name], 1)
 		current[m.Name] = first
-		if *mutant != "" && *mutant != m.Name {
+		if *mutantFlag != "" && *mutantFlag != m.Name {
 			continue
 		}
 		seed, caught := catchMutant(t, m, first)

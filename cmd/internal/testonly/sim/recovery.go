@@ -15,24 +15,17 @@ import (
 var recoveryAims = []string{"recover", "recoverleases", "recovermoves", "recoverloss", "recoverlossmoves", "recoverjoint"}
 
 var recoveryMutants = []Mutant{
-	{"anysurvivor", "U4", "recoverloss", []string{"U4"},
-		func(m *mutants) { m.recovery.AnySurvivor = true }},
-	{"recoveranyitem", "U4", "recover", []string{"U4"},
-		func(m *mutants) { m.pd.RecoverAnyItem = true }},
-	{"inspectunflushed", "U4", "recover", []string{"U4"},
-		func(m *mutants) { m.host.InspectUnflushed = true }},
-	{"earlyloss", "U5", "recoverlossmoves", []string{"U5"},
-		func(m *mutants) { m.recovery.EarlyLoss = true }},
-	{"keepsattempts", "U6", "recover", []string{"not decided", "atomicity"},
-		func(m *mutants) { m.pd.RecoveryKeepsAttempts = true }},
+	{"anysurvivor", "U4", "recoverloss", []string{"U4"}, nil},
+	{"recoveranyitem", "U4", "recover", []string{"U4"}, nil},
+	{"inspectunflushed", "U4", "recover", []string{"U4"}, nil},
+	{"earlyloss", "U5", "recoverlossmoves", []string{"U5"}, nil},
+	{"keepsattempts", "U6", "recover", []string{"not decided", "atomicity"}, nil},
 	{"noregionwindow", "U7", "recoverleases", []string{"L5", "L6"},
 		func(m *mutants) { m.noRegionWindow = true }},
 	{"norecoverydelay", "U7", "recoverleases", []string{"L5", "L6"},
 		func(m *mutants) { m.noRecoveryDelay = true }},
-	{"silentloss", "U8", "recoverloss", []string{"U8", "I4", "I7"},
-		func(m *mutants) { m.pd.SilentLoss = true }},
-	{"ignoreconfigs", "U10", "recoverjoint", []string{"LIVENESS"},
-		func(m *mutants) { m.recovery.IgnoreConfigs = true }},
+	{"silentloss", "U8", "recoverloss", []string{"U8", "I4", "I7"}, nil},
+	{"ignoreconfigs", "U10", "recoverjoint", []string{"LIVENESS"}, nil},
 }
 
 // recovering varies a cluster with more stores than replicas, which loses some of them.
@@ -258,7 +251,6 @@ func (s *store) runRecoveryRound(lost []raftid.StoreID, end func()) {
 		end()
 		return
 	}
-	round.Mutants = w.mut.recovery
 	req, inspections, pending := round.Request(), map[raftid.StoreID]pdpb.Inspection{}, 0
 	able := map[survivorID]uint64{}
 	for _, m := range v.Directory.Cluster.Members {

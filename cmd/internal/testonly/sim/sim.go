@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"braid/internal/raftid"
+	"braid/internal/testonly/mutant"
 	"braid/mvcc"
 	"braid/mvcc/mvccmem"
 	"braid/pd"
@@ -97,6 +98,7 @@ type World struct {
 
 // Run runs one schedule and checks it. Call it in a testing/synctest bubble.
 func Run(cfg Config) Result {
+	defer mutant.Disable()
 	w := newWorld(cfg)
 	defer w.stopRouters()
 	if w.err == nil {
@@ -162,6 +164,9 @@ func (w *World) setUp() error {
 	var ok bool
 	if w.mut, ok = mutantByName(w.cfg.Mutant); !ok {
 		return fmt.Errorf("no mutant %q", w.cfg.Mutant)
+	}
+	if err := mutant.Enable(w.mut.product...); err != nil {
+		return err
 	}
 	if w.aim, ok = aims[w.cfg.Aim]; !ok {
 		return fmt.Errorf("no aim %q", w.cfg.Aim)

@@ -62,8 +62,12 @@ func replayCommand(cfg Config) string {
 	if cfg.Harsh {
 		faults = "harsh"
 	}
-	return fmt.Sprintf("cmd/dist/go test ./cmd/internal/testonly/sim -v -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.faults=%s -sim.mutant=%q -sim.nopolicies=%v -sim.trace",
-		cfg.Seed, cfg.Steps, cfg.Aim, faults, cfg.Mutant, cfg.NoPolicies)
+	command := "test"
+	if cfg.Mutant != "" {
+		command = "run ./cmd/internal/testonly/mutants"
+	}
+	return fmt.Sprintf("cmd/dist/go %s ./cmd/internal/testonly/sim -v -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.faults=%s -sim.mutant=%q -sim.nopolicies=%v -sim.trace",
+		command, cfg.Seed, cfg.Steps, cfg.Aim, faults, cfg.Mutant, cfg.NoPolicies)
 }
 
 // seedConfig returns the run that the flags give a seed.
@@ -74,7 +78,7 @@ func seedConfig(seed uint64) Config {
 	}
 	round, place := seed/uint64(len(names)), seed%uint64(len(names))
 	harsh := *faults == "harsh" || *faults == "mixed" && (round+place)%2 == 1
-	return Config{Seed: seed, Steps: *steps, Aim: names[place], Harsh: harsh, Mutant: *mutant, NoPolicies: *noPolicies}
+	return Config{Seed: seed, Steps: *steps, Aim: names[place], Harsh: harsh, Mutant: *mutantFlag, NoPolicies: *noPolicies}
 }
 
 func cpuTime(t *testing.T) time.Duration {
@@ -101,7 +105,7 @@ func TestSeeds(t *testing.T) {
 		total.Add(res.Stats)
 		if res.Err != nil {
 			t.Errorf("seed %d: %v\nreplay: %s\n%v", cfg.Seed, res.Err, replayCommand(cfg), res.Stats)
-			if *mutant == "" && !*keepGoing {
+			if *mutantFlag == "" && !*keepGoing {
 				return
 			}
 		}

@@ -75,7 +75,7 @@ func (s *store) startSingle(regions *host.Config) {
 	o := &singleOracle{s: s}
 	o.SingleClient = pd.NewSingleClient(pd.SingleClientConfig{
 		SingleConfig: pd.SingleConfig{
-			Bootstrap: s.bootstrap(), Origin: uint64(s.id)<<32 + s.life, Mutants: s.w.mut.order,
+			Bootstrap: s.bootstrap(), Origin: uint64(s.id)<<32 + s.life,
 			OnCut: func(index, term uint64, p *order.CutProposal, res *order.CutResult) {
 				s.w.check.cutApplied(s, index, term, &pd.Entry{Cut: p}, pd.Result{Cut: res})
 			},

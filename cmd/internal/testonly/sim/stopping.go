@@ -73,7 +73,7 @@ func (h *healthRun) stopIfAllowed(named []*store) bool {
 		ids = append(ids, uint64(s.id))
 	}
 	survey := h.survey()
-	verdict := stopcheck.Check(survey, ids, w.mut.stop)
+	verdict := stopcheck.Check(survey, ids)
 	w.event("schedule: %s", verdict.Summary())
 	if !verdict.OK {
 		w.stats.StopsRefused++

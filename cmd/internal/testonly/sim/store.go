@@ -125,7 +125,7 @@ func (s *store) start() error {
 	s.openLeases()
 	cfg := host.Config{
 		Replica: region.Config{
-			Store: s.id, Life: s.life, Fatal: s.must, Limits: w.regionLimits(), Mutants: w.mut.region,
+			Store: s.id, Life: s.life, Fatal: s.must, Limits: w.regionLimits(),
 			Recent:    region.NewRecent(4), // no more, so that a seed replays
 			ReadAhead: s.readAhead(),
 			Tallies:   region.NewTallies(region.TallyOptions{Regions: 3, Worth: 1, BucketKeys: 1, BucketsMax: 3}),
@@ -133,7 +133,7 @@ func (s *store) start() error {
 				s.oracle.ProposeFunc(order.Event{Kind: order.EventAbort, Attempt: id}, func(order.EventResult, error) {})
 			},
 		},
-		Engine: stateEngine{s.engine, s.counts, s}, Groups: raftStore{s}, Logs: raftStore{s}, Observe: s.observe, Mutants: w.mut.host,
+		Engine: stateEngine{s.engine, s.counts, s}, Groups: raftStore{s}, Logs: raftStore{s}, Observe: s.observe,
 		Preferred: func(d pdpb.Descriptor) bool { return s.localView().PreferredLeader(&d, false) == s.id },
 		Wake:      func(t host.Task) { s.tasks[t] = true },
 		GC:        host.GCOptions{Pins: s.pins.Table},

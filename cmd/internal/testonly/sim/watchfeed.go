@@ -32,7 +32,7 @@ func (s *store) openHub() {
 		pageBytes = 64 // pages end within revisions
 	}
 	s.sources = remote.New(remote.Config{
-		Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Mutants: s.w.mut.sources, Avoid: s.avoids,
+		Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Avoid: s.avoids,
 		TrackIdle: func(id pdpb.RegionID, applied uint64) bool { return s.client.TrackIdle(id, applied) },
 	})
 	s.hub = watchsvc.New(watchsvc.Options{
@@ -42,8 +42,7 @@ func (s *store) openHub() {
 		Confirm:     func(done func(mvcc.Revision)) { s.oracle.ConfirmRevision(done) },
 		WindowBytes: s.w.aim.window, QueueMax: 6, QueueBytesMax: 4 << 10, BatchRevisions: 5, BatchBytes: 2 << 10,
 		ScanRevisions: 25, ScanBytes: 4 << 10, WatchersMax: 1000, ProgressWait: 80 * time.Millisecond,
-		Now:     func() time.Time { return time.Unix(0, 0).Add(s.w.now) },
-		Mutants: s.w.mut.watch,
+		Now: func() time.Time { return time.Unix(0, 0).Add(s.w.now) },
 	})
 	s.sources.Bind(s.hub)
 	s.hubDue, s.sourcesDue = 0, 0

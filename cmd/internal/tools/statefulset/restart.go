@@ -75,7 +75,7 @@ func checkStops(survey *doctorpb.Survey, pods []Address) error {
 		if !slices.ContainsFunc(pods, func(pod Address) bool { return pod.ordinalOf(m.PeerUrls) == pod.Ordinal }) {
 			continue
 		}
-		if v := stopcheck.Check(survey, []uint64{m.Id}, stopcheck.Mutants{}); !v.OK && !v.Hopeless {
+		if v := stopcheck.Check(survey, []uint64{m.Id}); !v.OK && !v.Hopeless {
 			return errors.New(v.Summary())
 		}
 	}

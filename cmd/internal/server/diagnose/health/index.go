@@ -31,7 +31,7 @@ func (m *Monitor) StoredIndex() uint64 {
 func (m *Monitor) HoldIndex(before uint64) {
 	m.index.mu.Lock()
 	defer m.index.mu.Unlock()
-	m.index.held = standing.NewIndex(before, m.cfg.Local.LeaderIndex(), standing.Mutants{})
+	m.index.held = standing.NewIndex(before, m.cfg.Local.LeaderIndex())
 }
 
 // ShownIndex returns what Status reports in place of an index of PD's log.

@@ -14,18 +14,9 @@ import (
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 )
 
-// Mutants switch off rules, so that tests can show that each is needed.
-type Mutants struct {
-	// CountLagging counts every voter whose member responds.
-	CountLagging bool
-	// IgnoreMoves looks only at the present voters.
-	IgnoreMoves bool
-}
-
 // check is the state of one call of Check.
 type check struct {
 	*doctor.Cluster
-	mutants Mutants
 	members map[uint64]*doctorpb.Member
 	named   map[uint64]bool
 	faults  map[replicaID]doctorpb.ReplicaFault_Kind
@@ -39,8 +30,8 @@ type check struct {
 type replicaID struct{ group, store uint64 }
 
 // Check says whether the members with the given ids can be stopped together.
-func Check(s *doctorpb.Survey, stop []uint64, mutants Mutants) Verdict {
-	c := newCheck(s, stop, mutants)
+func Check(s *doctorpb.Survey, stop []uint64) Verdict {
+	c := newCheck(s, stop)
 	v := Verdict{Members: []string{}, Down: []string{}, Groups: []Group{}, Unknown: c.unknown()}
 	for _, m := range s.Members {
 		if c.named[m.Id] {
@@ -62,9 +53,9 @@ func Check(s *doctorpb.Survey, stop []uint64, mutants Mutants) Verdict {
 	return v
 }
 
-func newCheck(s *doctorpb.Survey, stop []uint64, mutants Mutants) *check {
+func newCheck(s *doctorpb.Survey, stop []uint64) *check {
 	c := &check{
-		Cluster: doctor.NewCluster(s), mutants: mutants, members: map[uint64]*doctorpb.Member{}, named: map[uint64]bool{},
+		Cluster: doctor.NewCluster(s), members: map[uint64]*doctorpb.Member{}, named: map[uint64]bool{},
 		faults: map[replicaID]doctorpb.ReplicaFault_Kind{}, moves: map[uint64]*adminpb.Operator{},
 	}
 	for _, id := range stop {
@@ -144,7 +135,7 @@ func (c *check) judge(g *doctorpb.Group) *Group {
 	case !quorumOf(g, counts):
 		risk.Reason = "too few voters would remain"
 		risk.Hopeless = !change.expected && !quorumOf(g, func(id uint64) bool { return !c.named[id] })
-	case !c.mutants.IgnoreMoves && !change.keepsQuorum(counts):
+	case !change.keepsQuorum(counts):
 		risk.Reason = "too few voters would remain once its change of replicas completes"
 	case !c.staysConnected(g, &change, counts):
 		risk.Reason = "the remaining voters cannot reach each other"
@@ -163,7 +154,7 @@ func (c *check) judge(g *doctorpb.Group) *Group {
 func (c *check) staysConnected(g *doctorpb.Group, change *change, counts func(uint64) bool) bool {
 	return slices.ContainsFunc(voters(g), func(leader uint64) bool {
 		follows := func(id uint64) bool { return counts(id) && c.links.connect(leader, id) }
-		return counts(leader) && quorumOf(g, follows) && (c.mutants.IgnoreMoves || change.keepsQuorum(follows))
+		return counts(leader) && quorumOf(g, follows) && change.keepsQuorum(follows)
 	})
 }
 
@@ -183,7 +174,7 @@ func (c *check) obstacle(g *doctorpb.Group, store uint64, joining bool) string {
 		return "disk failing"
 	case c.untrusted[store]:
 		return "with an untrusted certificate or a missing CA"
-	case joining, c.mutants.CountLagging:
+	case joining:
 		return ""
 	case faulty && fault == doctorpb.ReplicaFault_CORRUPT:
 		return "corrupt"

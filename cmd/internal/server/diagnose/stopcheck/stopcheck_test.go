@@ -182,7 +182,7 @@ func TestCheck(t *testing.T) {
 	} {
 		w := newWorld()
 		tc.change(w)
-		if v := Check(w.Survey, tc.stop, Mutants{}); outcome(v) != tc.want {
+		if v := Check(w.Survey, tc.stop); outcome(v) != tc.want {
 			t.Errorf("%s: got %q, want %q:\n%s", tc.name, outcome(v), tc.want, v.Text())
 		}
 	}
@@ -193,7 +193,7 @@ func TestText(t *testing.T) {
 	w.Members[1].Name = "m2\x1b[2J"
 	w.move(2, 4)
 	w.kill(2)
-	v := Check(w.Survey, []uint64{1}, Mutants{})
+	v := Check(w.Survey, []uint64{1})
 	want := `not ok to stop m1: 1 group would have no quorum
   region 1 ["", end): too few voters would remain: m1 to be stopped, m2\x1b[2J not responding, m3 ready, m4 (incoming) ready
 not responding: m2\x1b[2J
@@ -220,7 +220,7 @@ func TestWarnsOfAMemberThatWouldNotStart(t *testing.T) {
 	w := newWorld()
 	w.report(1).UnusableTlsFiles = []*doctorpb.UnusableFile{{Error: "no key"}}
 	for stop, want := range map[uint64]string{1: "ok to stop m1\nwarning: m1 would not start again: no key\n", 2: "ok to stop m2\n"} {
-		if v := Check(w.Survey, []uint64{stop}, Mutants{}); v.Text() != want {
+		if v := Check(w.Survey, []uint64{stop}); v.Text() != want {
 			t.Errorf("got %q, want %q", v.Text(), want)
 		}
 	}

@@ -20,18 +20,6 @@ import (
 	"braid/pd/pdpb"
 )
 
-// Mutants switch off safety rules, so that tests can show that each is needed.
-type Mutants struct {
-	// ForgetStarted does not record which members have started (N0).
-	ForgetStarted bool
-	// JudgeBeforeExchange ignores the tables of stores that are not yet known as members (N5).
-	JudgeBeforeExchange bool
-	// AdmitUnreached admits a run that no member has reached at its URL (N8).
-	AdmitUnreached bool
-	// RaiseWithoutPromises raises the level as soon as all members support it (V2).
-	RaiseWithoutPromises bool
-}
-
 // ErrRemoved stops a node whose removal is recorded. The text is etcd's.
 var ErrRemoved = errors.New("the member has been permanently removed from the cluster")
 
@@ -118,9 +106,9 @@ func SameCluster(id *datadir.Identity, s *admissionpb.Status) bool {
 // Meet takes in a peer's status. An error forbids the connection; the returned identity counts in either case.
 //
 // A run is recorded only from a response, so that a copy cannot make the real member look outdated merely by calling.
-func Meet(id datadir.Identity, s *admissionpb.Status, contact Contact, mutants Mutants) (datadir.Identity, error) {
+func Meet(id datadir.Identity, s *admissionpb.Status, contact Contact) (datadir.Identity, error) {
 	peer := raftid.StoreID(s.GetStoreId())
-	if !SameCluster(&id, s) || mutants.JudgeBeforeExchange && !isMember(&id, peer) {
+	if !SameCluster(&id, s) {
 		return id, nil // the handshake refuses it
 	}
 	var runs []datadir.Run
@@ -136,7 +124,7 @@ func Meet(id datadir.Identity, s *admissionpb.Status, contact Contact, mutants M
 		if !id.Joining && !isMember(&id, peer) && hasOtherVoter(&id) {
 			return id, fmt.Errorf("store %s knew member %s with another data directory: the store belongs to an earlier cluster, or that directory is outdated", peer, id.StoreID)
 		}
-		if err := checkReached(&id, s, contact, mutants); err != nil {
+		if err := checkReached(&id, s, contact); err != nil {
 			return id, err
 		}
 		id.Outdated = true
@@ -147,13 +135,13 @@ func Meet(id datadir.Identity, s *admissionpb.Status, contact Contact, mutants M
 		if err != nil {
 			return id, fmt.Errorf("invalid member table from member %s: %w", peer, err)
 		}
-		id = LearnTable(id, table, mutants)
+		id = LearnTable(id, table)
 	}
 	if !isMember(&id, peer) {
 		return id, nil
 	}
 	// After the table, which may have the member's new URL.
-	if err := checkReached(&id, s, contact, mutants); err != nil {
+	if err := checkReached(&id, s, contact); err != nil {
 		return id, err
 	}
 	if len(id.Lineage.Ancestors) == 0 {
@@ -170,7 +158,7 @@ func Meet(id datadir.Identity, s *admissionpb.Status, contact Contact, mutants M
 			run = CurrentRun(s)
 			id = recordAdvertised(id, peer, s.PeerUrls)
 		}
-		id = recordStart(id, peer, run, mutants)
+		id = recordStart(id, peer, run)
 	}
 	return id, nil
 }
@@ -193,7 +181,7 @@ func continues(runs []datadir.Run, seen datadir.Run) bool {
 }
 
 // LearnTable adopts a committed member table if it is newer (N5).
-func LearnTable(id datadir.Identity, table *pdpb.Cluster, mutants Mutants) datadir.Identity {
+func LearnTable(id datadir.Identity, table *pdpb.Cluster) datadir.Identity {
 	if table == nil || id.Table != nil && table.Version <= id.Table.Version {
 		return id
 	}
@@ -211,25 +199,24 @@ func LearnTable(id datadir.Identity, table *pdpb.Cluster, mutants Mutants) datad
 	maps.DeleteFunc(id.Started, func(s raftid.StoreID, _ datadir.Run) bool { return table.IsRemoved(s) })
 	for i := range table.Members {
 		if m := &table.Members[i]; m.Started {
-			id = recordStart(id, m.ID, datadir.Run{}, mutants)
+			id = recordStart(id, m.ID, datadir.Run{})
 		}
 	}
 	return id
 }
 
 // LearnStores records which of a directory's stores have registered.
-func LearnStores(id datadir.Identity, stores []pdpb.Store, mutants Mutants) datadir.Identity {
+func LearnStores(id datadir.Identity, stores []pdpb.Store) datadir.Identity {
 	for _, s := range stores {
 		if len(s.ClientURLs) > 0 && isMember(&id, s.ID) {
-			id = recordStart(id, s.ID, datadir.Run{}, mutants)
+			id = recordStart(id, s.ID, datadir.Run{})
 		}
 	}
 	return id
 }
 
-func recordStart(id datadir.Identity, store raftid.StoreID, run datadir.Run, mutants Mutants) datadir.Identity {
+func recordStart(id datadir.Identity, store raftid.StoreID, run datadir.Run) datadir.Identity {
 	switch seen, started := id.Started[store]; {
-	case mutants.ForgetStarted:
 	case store == id.StoreID:
 		// A store clears Joining before it registers, so the registration came from another directory.
 		id.Outdated = id.Outdated || id.Joining

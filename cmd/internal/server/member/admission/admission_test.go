@@ -9,6 +9,7 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/internal/raftid"
+	"braid/internal/testonly/mutant"
 	"braid/pd/pdpb"
 )
 
@@ -37,10 +38,10 @@ func member(id raftid.StoreID, runs ...uint64) *datadir.Identity {
 }
 
 // dial runs one introduction.
-func dial(from, to *datadir.Identity, mutants Mutants) error {
+func dial(from, to *datadir.Identity) error {
 	var accept, proceed error
-	*to, accept = Meet(*to, Status(from, false, to.StoreID, 0), Contact{}, mutants)
-	*from, proceed = Meet(*from, Status(to, false, from.StoreID, 0), Contact{Dialed: true}, mutants)
+	*to, accept = Meet(*to, Status(from, false, to.StoreID, 0), Contact{})
+	*from, proceed = Meet(*from, Status(to, false, from.StoreID, 0), Contact{Dialed: true})
 	return errors.Join(accept, proceed)
 }
 
@@ -63,39 +64,39 @@ func TestLostData(t *testing.T) {
 		{"old copy with the same count", member(2, 10, 20, 99), true},
 		{"old copy started repeatedly", member(2, 10, 97, 98, 99), true},
 	} {
-		for _, mutants := range []Mutants{{}, {ForgetStarted: true}} {
+		mutant.Compare(t, "forgetstarted", func(t *testing.T, mutated bool) {
 			witness, back := member(1, 1), *tc.back
-			if err := dial(witness, member(2, 10, 20, 30), mutants); err != nil {
+			if err := dial(witness, member(2, 10, 20, 30)); err != nil {
 				t.Fatal(err)
 			}
-			want := tc.lost && !mutants.ForgetStarted
-			if err := dial(&back, witness, mutants); (err != nil) != want || (CheckSelf(&back) != nil) != want || CheckSelf(witness) != nil {
-				t.Errorf("%s, %+v: connection: %v; self-check: %v", tc.name, mutants, err, CheckSelf(&back))
+			want := tc.lost && !mutated
+			if err := dial(&back, witness); (err != nil) != want || (CheckSelf(&back) != nil) != want || CheckSelf(witness) != nil {
+				t.Errorf("%s: connection: %v; self-check: %v", tc.name, err, CheckSelf(&back))
 			}
-		}
+		})
 	}
 }
 
 func TestStrayCopyDoesNotOutdateMember(t *testing.T) {
 	witness, original := member(1, 1), member(2, 10)
-	if err := errors.Join(dial(witness, original, Mutants{}), dial(member(2, 10, 20), witness, Mutants{}), dial(witness, original, Mutants{})); err != nil {
+	if err := errors.Join(dial(witness, original), dial(member(2, 10, 20), witness), dial(witness, original)); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestTableExchange(t *testing.T) {
-	for _, mutants := range []Mutants{{}, {JudgeBeforeExchange: true}} {
+	mutant.Compare(t, "judgebeforeexchange", func(t *testing.T, mutated bool) {
 		sleeper, newcomer := member(1, 1), member(4, 1)
 		sleeper.Table, newcomer.Table = table(1, 1, 2, 3), table(5, 1, 4)
-		if err := dial(newcomer, sleeper, mutants); err != nil || isMember(sleeper, 4) == mutants.JudgeBeforeExchange || newcomer.Table.Version != 5 {
-			t.Errorf("%+v: %v\n%v%v", mutants, err, sleeper.Table, newcomer.Table)
+		if err := dial(newcomer, sleeper); err != nil || isMember(sleeper, 4) == mutated || newcomer.Table.Version != 5 {
+			t.Errorf("%v\n%v%v", err, sleeper.Table, newcomer.Table)
 		}
-	}
+	})
 	for terms, want := range map[string]error{"t": ErrRemoved, "recovered": nil} {
 		self, other := member(1, 1), member(2, 1)
 		other.Terms, other.Table = terms, table(5, 2, 3)
 		other.Table.Removed = []raftid.StoreID{1}
-		if err := dial(self, other, Mutants{}); err != nil || CheckSelf(self) != want {
+		if err := dial(self, other); err != nil || CheckSelf(self) != want {
 			t.Errorf("removal under terms %q: %v, %v", terms, err, CheckSelf(self))
 		}
 	}
@@ -119,10 +120,10 @@ func TestNextStep(t *testing.T) {
 	} {
 		self := Participant{Support: Support{Max: 3, Promised: tc.promised}, Alive: true}
 		self.ID, tc.other.ID = 1, 2
-		if step, _ := NextStep(1, 3, []Participant{self, tc.other}, Mutants{}); step != Wait && tc.other.Max != 0 {
+		if step, _ := NextStep(1, 3, []Participant{self, tc.other}); step != Wait && tc.other.Max != 0 {
 			t.Errorf("%s: step %d towards a level that the other member lacks", name, step)
 		}
-		step, held := NextStep(1, 2, []Participant{self, tc.other}, Mutants{})
+		step, held := NextStep(1, 2, []Participant{self, tc.other})
 		if step != tc.step || step == Wait && *held != (LevelError{Level: 2, Member: 2, Obstacle: tc.obstacle}) {
 			t.Errorf("%s: step %d, %v", name, step, held)
 		}
@@ -131,7 +132,7 @@ func TestNextStep(t *testing.T) {
 
 // upgradeWithRollbacks interleaves upgrades, rollbacks, status exchanges and upgrade steps. It reports whether the
 // level was raised, and whether an older release could then still open a member's directory.
-func upgradeWithRollbacks(seed uint64, mutants Mutants) (raised, unsafe bool) {
+func upgradeWithRollbacks(seed uint64) (raised, unsafe bool) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	actual := [3]Support{{1, 1, false}, {1, 1, false}, {1, 1, false}}
 	var heard [3][3]Support
@@ -147,7 +148,7 @@ func upgradeWithRollbacks(seed uint64, mutants Mutants) (raised, unsafe bool) {
 			for k, s := range stores(1, 2, 3) {
 				members = append(members, Participant{Member: pdpb.Member{Store: s, Started: true}, Support: heard[i][k], Alive: true})
 			}
-			switch step, _ := NextStep(members[i].ID, 2, members, mutants); step {
+			switch step, _ := NextStep(members[i].ID, 2, members); step {
 			case Promise:
 				actual[i].Promised = 2
 			case Raise:
@@ -159,21 +160,22 @@ func upgradeWithRollbacks(seed uint64, mutants Mutants) (raised, unsafe bool) {
 }
 
 func TestRaiseExcludesRollback(t *testing.T) {
-	raises, caught := 0, false
-	for seed := range uint64(200) {
-		raised, unsafe := upgradeWithRollbacks(seed, Mutants{})
-		if unsafe {
-			t.Errorf("seed %d: raised while a member could be rolled back", seed)
+	mutant.Compare(t, "raisewithoutpromises", func(t *testing.T, mutated bool) {
+		raises := 0
+		var unsafeSeeds []uint64
+		for seed := range uint64(200) {
+			raised, unsafe := upgradeWithRollbacks(seed)
+			if unsafe {
+				unsafeSeeds = append(unsafeSeeds, seed)
+			}
+			if raised {
+				raises++
+			}
 		}
-		if raised {
-			raises++
+		if raises < 100 || (len(unsafeSeeds) > 0) != mutated {
+			t.Errorf("%d raises; a member could still be rolled back with the seeds %v", raises, unsafeSeeds)
 		}
-		_, unsafe = upgradeWithRollbacks(seed, Mutants{RaiseWithoutPromises: true})
-		caught = caught || unsafe
-	}
-	if raises < 100 || !caught {
-		t.Errorf("%d raises; mutant caught: %t", raises, caught)
-	}
+	})
 }
 
 func TestReplicas(t *testing.T) {
@@ -221,7 +223,7 @@ func TestStrangerStopsOnlySoleVoter(t *testing.T) {
 		stranger.Table, stranger.Started = table(50, 1, 2, 4), map[raftid.StoreID]datadir.Run{1: {Start: 1, ID: 10}}
 		self.Table = table(1, 1, 2)
 		self.Table.Members[1].State, self.Table.Members[1].Started = state, true
-		next, err := Meet(*self, Status(stranger, false, 1, 0), Contact{}, Mutants{})
+		next, err := Meet(*self, Status(stranger, false, 1, 0), Contact{})
 		if err == nil || next.Outdated != stops || next.Table.Version != 1 {
 			t.Errorf("beside a %v: outdated %t, table version %d, %v", state, next.Outdated, next.Table.Version, err)
 		}

@@ -8,7 +8,7 @@ import (
 func TestConsentAdmitsOneStartOfOneDirectory(t *testing.T) {
 	waiting := statusAt(member(2, 10, 20), "unix://new")
 	waiting.Unreached = true
-	_, refusal := Meet(*member(1, 1), waiting, Contact{Dialed: true}, Mutants{})
+	_, refusal := Meet(*member(1, 1), waiting, Contact{Dialed: true})
 	if refusal == nil {
 		t.Fatal("an unreached run was admitted")
 	}

@@ -10,6 +10,7 @@ import (
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/server/member/admission/admissionpb"
 	"braid/internal/raftid"
+	"braid/internal/testonly/mutant"
 	"braid/pd/pdpb"
 )
 
@@ -30,7 +31,7 @@ func statusAt(id *datadir.Identity, url string) *admissionpb.Status {
 func TestCheckGeneration(t *testing.T) {
 	const own, elsewhere, alias = "unix://n2", "unix://drill", "unix://alias"
 	const superseded, empty, goesOn = "superseded", "empty cluster", "<nil>"
-	old, err := Meet(*member(1, 1), statusAt(member(2, 1), alias), Contact{Dialed: true}, Mutants{})
+	old, err := Meet(*member(1, 1), statusAt(member(2, 1), alias), Contact{Dialed: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +98,7 @@ func TestLineageIsLearnedFromPeers(t *testing.T) {
 	founder, joiner := recovered(member(1), 7), member(2, 1)
 	joiner.Terms = founder.Terms
 	want := founder.Lineage
-	err := dial(joiner, founder, Mutants{})
+	err := dial(joiner, founder)
 	if err != nil || !reflect.DeepEqual(joiner.Lineage, want) || !reflect.DeepEqual(founder.Lineage, want) {
 		t.Errorf("the joiner has %v, the founder %v: %v", joiner.Lineage, founder.Lineage, err)
 	}
@@ -105,16 +106,16 @@ func TestLineageIsLearnedFromPeers(t *testing.T) {
 
 // A copy responds through a tunnel, and the real member then restarts (N8).
 func TestUnreachedCopy(t *testing.T) {
-	for _, mutants := range []Mutants{{}, {AdmitUnreached: true}} {
+	mutant.Compare(t, "admitunreached", func(t *testing.T, mutated bool) {
 		s := statusAt(member(2, 10, 99), "unix://n2")
 		s.Unreached = true
-		witness, err := Meet(*member(1, 1), s, Contact{Dialed: true, NoTLS: true}, mutants)
+		witness, err := Meet(*member(1, 1), s, Contact{Dialed: true, NoTLS: true})
 		admitted := !errors.As(err, new(*UnreachedError))
-		outdated := dial(&witness, member(2, 10, 20), mutants) != nil
-		if admitted != mutants.AdmitUnreached || outdated != mutants.AdmitUnreached {
-			t.Errorf("%+v: copy admitted: %t; real member outdated: %t", mutants, admitted, outdated)
+		outdated := dial(&witness, member(2, 10, 20)) != nil
+		if admitted != mutated || outdated != mutated {
+			t.Errorf("copy admitted: %t; real member outdated: %t", admitted, outdated)
 		}
-	}
+	})
 }
 
 func TestUnreachedRunBringsItsNewURL(t *testing.T) {
@@ -127,7 +128,7 @@ func TestUnreachedRunBringsItsNewURL(t *testing.T) {
 	}{{"unixs://new", false, false}, {"unixs://new", true, true}, {"unixs://copy", true, false}} {
 		s := statusAt(moved, tc.advertised)
 		s.Unreached = true
-		witness, err := Meet(*member(1, 1), s, Contact{NoTLS: tc.noTLS}, Mutants{})
+		witness, err := Meet(*member(1, 1), s, Contact{NoTLS: tc.noTLS})
 		if (err == nil) != tc.admitted || peerURLs(&witness, 2)[0] != "unixs://new" {
 			t.Errorf("%+v: %v, URLs %v", tc, err, peerURLs(&witness, 2))
 		}

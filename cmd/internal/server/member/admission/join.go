@@ -38,7 +38,7 @@ func Described(d *admissionpb.Description) (id datadir.Identity, err error) {
 	for _, f := range d.GetFounders() {
 		id.Founders = append(id.Founders, pdpb.Store{ID: raftid.StoreID(f.Id), Name: f.Name, PeerURLs: f.PeerUrls})
 		if f.Started {
-			id = recordStart(id, raftid.StoreID(f.Id), datadir.Run{}, Mutants{})
+			id = recordStart(id, raftid.StoreID(f.Id), datadir.Run{})
 		}
 	}
 	for member, name := range d.GetRemovedNames() {
@@ -54,7 +54,7 @@ func Described(d *admissionpb.Description) (id datadir.Identity, err error) {
 	if err != nil {
 		return id, fmt.Errorf("invalid member table: %w", err)
 	}
-	return LearnTable(id, table, Mutants{}), nil
+	return LearnTable(id, table), nil
 }
 
 // Applicant is a node that starts without data, and with --join or --initial-cluster-state=existing.

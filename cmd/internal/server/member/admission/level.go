@@ -67,7 +67,7 @@ func CheckSupport(peer raftid.StoreID, supported, promised pdpb.Level) error {
 // NextStep decides how self advances the cluster to a level (V2). Wait comes with the reason.
 //
 // A member that has never started is exempt: should it appear with an older release, those who have promised refuse it.
-func NextStep(self raftid.StoreID, level pdpb.Level, members []Participant, mutants Mutants) (Step, *LevelError) {
+func NextStep(self raftid.StoreID, level pdpb.Level, members []Participant) (Step, *LevelError) {
 	var unreachable, unpromised *LevelError
 	promised := false
 	for _, m := range members {
@@ -89,7 +89,6 @@ func NextStep(self raftid.StoreID, level pdpb.Level, members []Participant, muta
 	switch {
 	case unreachable != nil:
 		return Wait, unreachable
-	case mutants.RaiseWithoutPromises:
 	case !promised:
 		return Promise, nil
 	case unpromised != nil:

@@ -34,11 +34,11 @@ func (e *UnreachedError) Error() string {
 }
 
 // checkReached applies N8 to the status of a member.
-func checkReached(id *datadir.Identity, s *admissionpb.Status, contact Contact, mutants Mutants) error {
+func checkReached(id *datadir.Identity, s *admissionpb.Status, contact Contact) error {
 	peer, run := raftid.StoreID(s.StoreId), CurrentRun(s)
 	urls := peerURLs(id, peer)
 	switch {
-	case !s.Unreached, !isMember(id, peer), run == id.Started[peer], mutants.AdmitUnreached:
+	case !s.Unreached, !isMember(id, peer), run == id.Started[peer]:
 	case run.Start == 1: // a copy has also counted the start of its original
 	case contact.NoTLS && !slices.ContainsFunc(urls, isPlain) && ShareURL(urls, s.PeerUrls):
 		// Nobody can dial the first member that moves to https.

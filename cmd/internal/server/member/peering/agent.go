@@ -28,7 +28,6 @@ import (
 	"braid/internal/rpcid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/standing"
 	"braid/raftstore/transport"
 )
 
@@ -202,7 +201,7 @@ func (a *Agent) Wake() {
 // Learn adopts a committed table, if it is newer, before it returns.
 func (a *Agent) Learn(table *pdpb.Cluster) error {
 	return a.update(func(id datadir.Identity) datadir.Identity {
-		return admission.LearnTable(id, table, admission.Mutants{})
+		return admission.LearnTable(id, table)
 	})
 }
 
@@ -212,7 +211,7 @@ func (a *Agent) readDirectory() error {
 		return nil
 	}
 	return a.update(func(id datadir.Identity) datadir.Identity {
-		return admission.LearnStores(admission.LearnTable(id, d.Cluster, admission.Mutants{}), d.Stores, admission.Mutants{})
+		return admission.LearnStores(admission.LearnTable(id, d.Cluster), d.Stores)
 	})
 }
 
@@ -247,7 +246,7 @@ func (a *Agent) RecordStop(index uint64) {
 	a.updateMu.Lock()
 	defer a.updateMu.Unlock()
 	id := a.view.Load().id
-	id.History = id.History.Stop(index, standing.Mutants{})
+	id.History = id.History.Stop(index)
 	if err := datadir.UpdateIdentity(a.cfg.Dir, id); err != nil {
 		a.log.Warn("failed to record a planned stop in the data directory", zap.Error(err))
 	}

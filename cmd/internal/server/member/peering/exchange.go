@@ -225,7 +225,7 @@ func (a *Agent) meet(s *admissionpb.Status, dialed bool) error {
 	contact := admission.Contact{Dialed: dialed, NoTLS: a.cfg.Dial.Credentials == nil}
 	var refused error
 	err := a.update(func(id datadir.Identity) datadir.Identity {
-		id, refused = admission.Meet(id, s, contact, admission.Mutants{})
+		id, refused = admission.Meet(id, s, contact)
 		return id
 	})
 	if err != nil || refused != nil {

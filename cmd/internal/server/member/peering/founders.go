@@ -58,7 +58,7 @@ func (s *Startup) completeIdentity(ctx context.Context, id datadir.Identity) (da
 			return id, fmt.Errorf("%w; the directory does not list its members yet, so it needs the original flags for one more start", s.otherCluster(&id))
 		}
 	}
-	id = admission.LearnStores(id, local.stores, admission.Mutants{})
+	id = admission.LearnStores(id, local.stores)
 	return id, cmp.Or(admission.CheckSelf(&id), s.checkOwner(&id))
 }
 
@@ -122,7 +122,7 @@ func (l *localStores) readMachine(state []byte) error {
 	if len(state) == 0 {
 		return nil
 	}
-	m, err := pd.LoadMachine(state, order.Mutants{})
+	m, err := pd.LoadMachine(state)
 	if err == nil {
 		l.stores = append(l.stores, m.Directory().Stores...)
 	}

@@ -183,7 +183,7 @@ func (s *Startup) claim(ctx context.Context, url string, id datadir.Identity) (d
 	}
 	cluster, err := admission.Described(response.Description)
 	id.Joining = false
-	return admission.LearnTable(id, cluster.Table, admission.Mutants{}), err
+	return admission.LearnTable(id, cluster.Table), err
 }
 
 type peerDescription struct {

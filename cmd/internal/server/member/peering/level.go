@@ -75,7 +75,7 @@ func (a *Agent) advance(ctx context.Context, goal pdpb.Level) error {
 		}
 		var err error
 		next := v.table.Level + 1
-		switch step, held := admission.NextStep(a.self, next, a.participants(v), admission.Mutants{}); {
+		switch step, held := admission.NextStep(a.self, next, a.participants(v)); {
 		case next <= pdpb.LevelMin: // every connected member has promised it, and refuses those that cannot
 			err = a.raise(ctx, v.table)
 		case step == admission.Wait:

@@ -1,0 +1,31 @@
+package main
+
+var watchSites = []site{
+	// W1: a watch of several regions advances with the fastest of them.
+	{"sourcecursor", "watchsvc/merger.go", "Through", instead("least = min(", "least = max(least, m.throughOf(s))")},
+	// W3: events that a snapshot skipped are not read from history.
+	{"noreset", "watchsvc/remote/table.go", "Attach", skip("g.feed.Reset(")},
+	// W4: a remote source starts at the newest revision instead of the span's cursor.
+	{"dropcursor", "watchsvc/remote/poll.go", "newPoll", after("firstPoll := ", "if firstPoll { after = max(after, current) }")},
+	// W4: history includes whatever the engine holds, even for spans that are read remotely.
+	{"unownedhistory", "watchsvc/remote/history.go", "mergeLocal", always("len(r.remote) == 0 && !r.gaps")},
+	// W7: every response of a backlog names the group's frontier.
+	{"frontierheader", "watchsvc/catchup.go", "finish", before("s.control(r)", "r.Revision = g.frontier")},
+	// W9: a source follows the shared watermark although its region has an item to apply.
+	{"stayidle", "watchsvc/idle.go", "advanceIdle", skip("m.activate(")},
+	// W10: a new watcher does not revoke a filter that lacks its keys.
+	{"keepfilter", "watchsvc/filter.go", "coverLocked", never("f != nil")},
+	// W10, W11: after a merge, the left region's filter and window stand for both.
+	{"joinkeepsfilter", "watchsvc/join.go", "join", skip("for _, s := range []*source{left, right}")},
+	// W11: a new watcher reads a window that lacks its keys.
+	{"readfiltered", "watchsvc/filter.go", "coverLocked", never("w.next <= s.filtering.through")},
+	// W11: other stores are fed from a window that lacks events.
+	{"servefiltered", "watchsvc/filter.go", "Excerpt", never("after < s.filtering.through")},
+	// W12: a poll waits for events although something waits for its regions to advance.
+	{"staylazy", "watchsvc/remote/subscriber.go", "sendPolls", after("eager := ", "eager = false")},
+	// K15: a failed poll means that its regions have no leader.
+	{"failedpoll", "watchsvc/remote/subscriber.go", "replaceFailed", always("now-up.failedAt >= unreachableAfter")},
+	// X4: ownership is not checked again after a read.
+	{"historynorecheck", "watchsvc/remote/serve.go", "recheck", after("owned = ", "owned = true")},
+	{"historynorecheck", "watchsvc/remote/views.go", "lostKeys", first("return false")},
+}
