@@ -1,23 +1,19 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/base/resources/heaptuner"
 	"braid/cmd/internal/tools/bench"
 	"braid/cmd/internal/tools/bench/compare"
 	"braid/cmd/internal/tools/bench/delay"
@@ -27,9 +23,9 @@ import (
 // compareFlags are the flags of `braid bench compare`.
 type compareFlags struct {
 	compare.Options
-	braid, etcd, before    string
+	systemFlags
 	plot, markdown, output string
-	systems, variants      []string
+	variants               []string
 	quiet, render          bool
 	farRoundTrip           time.Duration
 	seed                   uint64
@@ -64,7 +60,7 @@ func compareCommand() *cobra.Command {
 		RunE: f.run,
 	}
 	fs, z := c.Flags(), &f.Sizes
-	fs.StringVar(&f.Suite, "suite", "readme", "suite to run: "+strings.Join(compare.Suites(), ", "))
+	fs.StringVar(&f.Suite, "suite", compare.Readme, "suite to run: "+strings.Join(compare.Suites(), ", "))
 	fs.StringSliceVar(&f.Stages, "stages", nil, "run only these stages")
 	fs.StringVar(&f.braid, "braid", "", "braid binary to measure (default: this one)")
 	fs.StringVar(&f.etcd, "etcd", "", "etcd binary to compare with")
@@ -120,7 +116,7 @@ func delayHelperCommand() *cobra.Command {
 
 // prepare applies the suite's defaults and checks the flags.
 func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
-	if f.Suite != "readme" {
+	if f.Suite != compare.Readme {
 		unless(cmd, "nodes", func() { f.Nodes = []int{3} })
 		unless(cmd, "rounds", func() { f.Rounds = 3 })
 	} else if f.Sizes != compare.DefaultSizes() {
@@ -132,11 +128,6 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 	if f.Suite == compare.KubeLarge {
 		unless(cmd, "nodes", func() { f.Nodes = []int{6} })
 	}
-	if (f.Suite == compare.KubeLarge || f.Suite == compare.Ceilings) && len(f.systems) == 0 {
-		if f.systems = []string{compare.Multi}; f.before != "" {
-			f.systems = append(f.systems, compare.Before)
-		}
-	}
 	if f.Resume && f.Keep == "" || f.KeepData && f.Dir == "" {
 		return &config.UsageError{Msg: "--resume needs --keep, and --keep-data needs --dir"}
 	}
@@ -147,34 +138,9 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 	if cmd.Flags().Changed("kubernetes-sizes") && f.Suite != compare.Kubernetes {
 		return &config.UsageError{Msg: "--kubernetes-sizes needs --suite kubernetes"}
 	}
-	names := slices.Clone(f.systems)
-	for i, name := range names {
-		if slices.Contains(f.systems[:i], name) {
-			return &config.UsageError{Msg: fmt.Sprintf("--systems names %q twice", name)}
-		}
-		if name == compare.Tuned {
-			names[i] = compare.Etcd
-		}
-	}
-	if f.Systems, err = compareSystems(names, f.before, f.etcd); err != nil {
+	f.Systems, err = f.resolve(f.defaultSystems())
+	if err != nil {
 		return err
-	}
-	tuned := compare.System{Name: compare.Tuned, TimerSlack: config.Default().TimerSlack,
-		Env: []string{"GOGC=" + cmp.Or(os.Getenv("GOGC"), strconv.Itoa(heaptuner.BusyGCPercent))}}
-	for _, s := range f.Systems {
-		if s.Name == compare.Etcd {
-			tuned.Binary = s.Binary
-		}
-	}
-	if i := slices.Index(f.systems, compare.Tuned); i >= 0 {
-		f.Systems[i] = tuned
-	} else if len(names) == 0 && f.etcd != "" && f.Suite == compare.Summary {
-		f.Systems = append(f.Systems, tuned)
-	}
-	for i, s := range f.Systems {
-		if s.Name == compare.Multi || s.Name == compare.Single {
-			f.Systems[i].Binary = cmp.Or(f.braid, s.Binary)
-		}
 	}
 	for _, text := range f.variants {
 		variant, err := compare.ParseVariant(text)
@@ -190,6 +156,19 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 		return &config.UsageError{Msg: config.OneLine(err)}
 	}
 	return f.prepareOutputs(cmd)
+}
+
+// defaultSystems returns those that the suite measures if they have a binary.
+func (f *compareFlags) defaultSystems() []string {
+	switch f.Suite {
+	case compare.KubeLarge, compare.Ceilings:
+		return []string{compare.Multi, compare.Before}
+	case compare.Latency:
+		return []string{compare.Etcd, compare.Multi, compare.Before}
+	case compare.Summary:
+		return append(slices.Clone(usualSystems), compare.Tuned)
+	}
+	return usualSystems
 }
 
 func (f *compareFlags) prepareOutputs(cmd *cobra.Command) error {
@@ -297,52 +276,4 @@ func commandLine(args []string) string {
 		line += " " + a
 	}
 	return line
-}
-
-// findBinary returns the absolute path of a program. It looks for a bare name in the working directory, then in PATH.
-func findBinary(name string) (string, error) {
-	if info, err := os.Stat(name); err != nil || info.IsDir() {
-		if name, err = exec.LookPath(name); err != nil {
-			return "", err
-		}
-	}
-	return filepath.Abs(name)
-}
-
-// compareSystems turns names into programs.
-func compareSystems(names []string, before, etcd string) ([]compare.System, error) {
-	binaries := map[string]string{compare.Before: before, compare.Etcd: etcd}
-	if len(names) == 0 {
-		names = []string{compare.Multi, compare.Single}
-		if before != "" {
-			names = append(names, compare.Before)
-		}
-		if etcd != "" {
-			names = append(names, compare.Etcd)
-		}
-	}
-	self, err := os.Executable()
-	if err != nil {
-		return nil, fmt.Errorf("cannot find this program: %w", err)
-	}
-	var systems []compare.System
-	for _, name := range names {
-		switch name {
-		case compare.Multi, compare.Single:
-			systems = append(systems, compare.System{Name: name, Binary: self})
-		case compare.Before, compare.Etcd:
-			binary := binaries[name]
-			if binary == "" {
-				return nil, &config.UsageError{Msg: fmt.Sprintf("--systems names %s: set --%[1]s to its binary", name)}
-			}
-			binary, err := findBinary(binary)
-			if err != nil {
-				return nil, &config.UsageError{Msg: fmt.Sprintf("--%s: %v", name, err)}
-			}
-			systems = append(systems, compare.System{Name: name, Binary: binary})
-		default:
-			return nil, &config.UsageError{Msg: fmt.Sprintf("unknown system %q; choose multi, single, before or etcd", name)}
-		}
-	}
-	return systems, nil
 }

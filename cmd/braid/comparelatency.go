@@ -33,20 +33,8 @@ func (f *compareFlags) prepareLatency(cmd *cobra.Command) (err error) {
 		}
 	})
 	unless(cmd, "nodes", func() { f.Nodes = []int{3, 5, 9} })
-	unless(cmd, "duration", func() { f.Sizes.Duration = 10 * time.Second })
-	unless(cmd, "settle", func() { f.Sizes.Settle = 20 * time.Second })
 	unless(cmd, "cloud-sync", func() { f.Sizes.Cloud.Sync = 10 * time.Millisecond })
 	unless(cmd, "cloud-round-trip", func() { f.Sizes.Cloud.RoundTrip = 20 * time.Millisecond })
-	if len(f.systems) > 0 {
-		return err
-	}
-	if f.etcd != "" {
-		f.systems = append(f.systems, compare.Etcd)
-	}
-	f.systems = append(f.systems, compare.Multi)
-	if f.before != "" {
-		f.systems = append(f.systems, compare.Before)
-	}
 	return err
 }
 

@@ -46,19 +46,19 @@ The defaults take five to fifteen minutes, and the table three to seven for each
 // scaleCommand is `braid bench scale`.
 func scaleCommand() *cobra.Command {
 	var o compare.ScaleOptions
-	var binary, etcd, before, save, plot, output string
-	var systems []string
+	var f systemFlags
+	var save, plot, output string
 	var quiet bool
 	c := &cobra.Command{Use: "scale", Short: "measure how capacity grows with the number of nodes", Long: scaleHelp, Args: exactArgs(0)}
 	fs := c.Flags()
 	fs.IntSliceVar(&o.Nodes, "nodes", []int{3, 6, 9}, "sizes of the multi-group clusters")
 	fs.StringSliceVar((*[]string)(&o.Loads), "loads", nil, "which of idle, put, get, table, or the table's loads by name (default put,get)")
 	fs.BoolVar(&o.BeforeSplit, "before-split", false, "also measure the table's loads on each new cluster with the scheduler paused")
-	fs.IntVar(&o.Samples, "samples", 1, "measurements of each of the table's loads on a cluster; the report has their median (the lower one of an even number) and range")
-	fs.StringVar(&binary, "binary", "", "braid binary to measure (default: this program)")
-	fs.StringVar(&etcd, "etcd", "", "etcd binary to compare with")
-	fs.StringVar(&before, "before", "", "another build of braid to compare with, on three nodes")
-	fs.StringSliceVar(&systems, "systems", nil, "which of multi, single, before, etcd (default all; before and etcd if their binaries are given)")
+	fs.IntVar(&o.Samples, "samples", 1, "measurements of each load on a cluster; the report has their median (the lower one of an even number) and range")
+	fs.StringVar(&f.braid, "binary", "", "braid binary to measure (default: this program)")
+	fs.StringVar(&f.etcd, "etcd", "", "etcd binary to compare with")
+	fs.StringVar(&f.before, "before", "", "another build of braid to compare with, on three nodes")
+	fs.StringSliceVar(&f.systems, "systems", nil, "which of multi, single, before, etcd (default all; before and etcd if their binaries are given)")
 	fs.IntVar(&o.ClientsPerNode, "clients-per-node", 333, "concurrent clients of each node")
 	fs.IntVar(&o.Clients, "clients", 0, "concurrent clients of every cluster, in place of --clients-per-node")
 	fs.Int64Var(&o.Keys, "keys", 1_800_000, "size of the key space")
@@ -81,10 +81,8 @@ func scaleCommand() *cobra.Command {
 		if fs.Changed("clients") && (fs.Changed("clients-per-node") || o.Clients == 0) {
 			return &config.UsageError{Msg: "--clients must be above 0, and replaces --clients-per-node"}
 		}
-		if o.Systems, err = compareSystems(systems, before, etcd); err != nil {
-			return err
-		}
-		if err := replaceSelf(o.Systems, binary); err != nil {
+		o.Systems, err = f.resolve(usualSystems)
+		if err != nil {
 			return err
 		}
 		if err := o.Validate(); err != nil {
@@ -118,21 +116,4 @@ func scaleCommand() *cobra.Command {
 		return errors.Join(err, printResults(cmd.OutOrStdout(), output, report), renderFile(save, asJSON), renderFile(plot, report.Plot))
 	}
 	return c
-}
-
-// replaceSelf makes the systems that would run this program run a binary, unless that is empty.
-func replaceSelf(systems []compare.System, binary string) error {
-	if binary == "" {
-		return nil
-	}
-	path, err := findBinary(binary)
-	if err != nil {
-		return &config.UsageError{Msg: "--binary: " + err.Error()}
-	}
-	for i, sys := range systems {
-		if sys.Name == compare.Multi || sys.Name == compare.Single {
-			systems[i].Binary = path
-		}
-	}
-	return nil
 }

@@ -18,17 +18,20 @@ func TestScaleCountsWorkOfRealNodes(t *testing.T) {
 	var r compare.ScaleReport
 	benchJSON(t, &r, "scale", "--nodes=3", "--systems=multi", "--loads=idle,put", "--regions=4", "--clients=30", "--keys=1000",
 		"--settle=0", "--scheduler-timeout=0", "--duration=1s", "--no-cpu-quota", "--dir="+t.TempDir(), "-q")
-	c := r.Clusters[0]
-	if c.Get != nil || c.Layout.Regions < 4 || c.Layout.PeersPerNode != 2 {
-		t.Errorf("gets are %+v, and the layout is %+v", c.Get, c.Layout)
+	if len(r.Table) != 1 || len(r.Idle) != 1 {
+		t.Fatalf("measured %+v and %+v", r.Table, r.Idle)
+	}
+	put, idle := r.Table[0].Result, r.Idle[0]
+	if put.Layout.Regions < 4 || put.Layout.PeersPerNode != 2 {
+		t.Errorf("the layout is %+v", put.Layout)
 	}
 	for _, name := range []string{"peer_messages", "frame_messages", "call_messages", "raft_entries", "wal_syncs"} {
-		if c.Put.CountsPerRequest[name] <= 0 {
-			t.Errorf("no %s per put in %v", name, c.Put.CountsPerRequest)
+		if put.CountsPerRequest[name] <= 0 {
+			t.Errorf("no %s per put in %v", name, put.CountsPerRequest)
 		}
 	}
-	if _, ok := c.Idle.PerSecond["peer_connections_opened"]; !ok || c.Idle.PerSecond["peer_messages"] <= 0 {
-		t.Errorf("idle counts: %v", c.Idle.PerSecond)
+	if _, ok := idle.PerSecond["peer_connections_opened"]; !ok || idle.PerSecond["peer_messages"] <= 0 {
+		t.Errorf("idle counts: %v", idle.PerSecond)
 	}
 }
 
@@ -39,7 +42,7 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 	}
 	// Each of Kubernetes' loads fills a cluster of its own, which takes most of a run's CPU time, so no run has two.
 	for _, loads := range []string{
-		"bare-put,quiet-watches,narrow-watches,wide-watches,bare-get", "kubernetes,lease-revoke", "kubernetes-pinned",
+		"put,get", "bare-put,quiet-watches,narrow-watches,wide-watches,bare-get", "kubernetes,lease-revoke", "kubernetes-pinned",
 		"kubernetes-large-pods", "lease-revoke,lease-expire", "list",
 	} {
 		t.Run(loads, func(t *testing.T) {
@@ -50,7 +53,7 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 			if loads == "list" {
 				samples = 2
 			}
-			benchJSON(t, &r, "scale", "--nodes=3", "--systems=multi", "--loads="+loads, fmt.Sprint("--samples=", samples), "--clients=12", "--keys=1000", "--scheduler-timeout=0",
+			benchJSON(t, &r, "scale", "--nodes=3", "--systems=multi", "--loads="+loads, fmt.Sprint("--samples=", samples), "--clients=12", "--keys=1000", "--settle=0", "--scheduler-timeout=0",
 				"--duration=1s", "--no-cpu-quota", fmt.Sprintf("--before-split=%t", beforeSplit), "--dir="+t.TempDir(), "-q")
 			var measured []string
 			for _, row := range r.Table {
@@ -71,7 +74,7 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 
 func TestScaleRefusesBadChoices(t *testing.T) {
 	for _, flags := range []string{"--loads=pot", "--loads=", "--loads=idle --plot=unused.svg", "--binary=/no/file", "--regions=-1", "--nodes=31",
-		"--before-split", "--samples=3", "--loads=list --samples=0", "--loads=table --regions=4", "--loads=list --duration=1ms"} {
+		"--before-split", "--loads=list --samples=0", "--loads=table --regions=4", "--loads=list --duration=1ms"} {
 		expectUsageError(t, "bench scale "+flags)
 	}
 }

@@ -4,15 +4,18 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
 )
 
-// Bar draws progress on a terminal; anywhere else it is silent.
+// Bar draws progress on a terminal; anywhere else it is silent. Any goroutine may call its methods.
 type Bar struct {
-	out   io.Writer
+	out io.Writer
+
+	mu    sync.Mutex
 	title string
 	phase string
 	bar   *progressbar.ProgressBar
@@ -28,7 +31,11 @@ func NewBar(w io.Writer) *Bar {
 }
 
 // Title names what comes next.
-func (b *Bar) Title(s string) { b.title, b.phase = s, "" }
+func (b *Bar) Title(s string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.title, b.phase = s, ""
+}
 
 // barSteps is the resolution of the bar.
 const barSteps = 1000
@@ -38,8 +45,10 @@ func (b *Bar) Show(p Progress) {
 	if b.out == nil {
 		return
 	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if b.bar == nil || p.Phase != b.phase {
-		b.Clear()
+		b.clear()
 		b.phase = p.Phase
 		b.bar = progressbar.NewOptions(barSteps, progressbar.OptionSetWriter(b.out), progressbar.OptionSetWidth(24),
 			progressbar.OptionSetPredictTime(false), progressbar.OptionSetElapsedTime(false), progressbar.OptionThrottle(50*time.Millisecond))
@@ -60,6 +69,12 @@ func (b *Bar) Show(p Progress) {
 
 // Clear removes the bar, so that something else can be printed.
 func (b *Bar) Clear() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.clear()
+}
+
+func (b *Bar) clear() {
 	if b.bar != nil {
 		_ = b.bar.Clear()
 		b.bar = nil

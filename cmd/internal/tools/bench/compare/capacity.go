@@ -9,37 +9,27 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/tools/bench"
-	"braid/cmd/internal/tools/cluster"
 )
 
-func capacitySuite() []stage {
-	stages := []stage{
-		{name: "idle", about: "the cost of --regions idle regions, also with a node down", measure: idleRegions,
-			flags: func(p params) []string { return splitAt(p.regionKeys().Splits(p.Regions)) }},
-		{name: "large", about: "latency in the first and last of --gib GiB, balance, memory and restart", measure: largeStore,
-			flags: func(params) []string { return []string{"--region-replicas=3"} }},
-	}
-	for i := range stages {
-		st := &stages[i]
-		st.group, st.life, st.space, st.once, st.braidOnly = st.name, fresh, keySpace, true, true
-	}
-	return stages
+func capacitySuite() suite {
+	return suite{anySize: true, braidOnly: true, groups: []group{
+		{life: fresh, once: true, flags: regionPerKey, stages: []stage{
+			{name: "idle", about: "the cost of --regions idle regions, also with a node down", measure: idleRegions},
+		}},
+		{life: fresh, once: true, flags: func(params) []string { return []string{"--region-replicas=3"} }, stages: []stage{
+			{name: "large", about: "latency in the first and last of --gib GiB, balance, memory and restart", measure: largeStore},
+		}},
+	}}
 }
 
 // regionKeys has one short key per region.
 func (p params) regionKeys() *bench.Keys { return &bench.Keys{Size: 5, Space: int64(p.Regions)} }
 
-// subset is a view of some nodes, to measure or kill them.
-func (s *servers) subset(nodes ...cluster.Node) *servers {
-	return &servers{system: s.system, state: &cluster.State{Nodes: nodes}}
-}
+func regionPerKey(p params) []string { return splitAt(p.regionKeys().Splits(p.Regions)) }
 
-// idleUsage returns the CPU time and syncs of a pause, and the memory at its end.
-func (s *servers) idleUsage(ctx context.Context, d time.Duration) (usage, error) {
-	before, errBefore := s.usage(ctx)
-	errPause := bench.Pause(ctx, d)
-	after, errAfter := s.usage(ctx)
-	return usage{cpu: after.cpu - before.cpu, syncs: after.syncs - before.syncs, rss: after.rss}, errors.Join(errBefore, errPause, errAfter)
+// idleCost measures the servers during a pause.
+func (s *servers) idleCost(ctx context.Context, d time.Duration) (cost, error) {
+	return s.costOf(func() error { return bench.Pause(ctx, d) })
 }
 
 // recovery kills all nodes, and measures the time until they are ready and until check has passed.
@@ -63,14 +53,14 @@ func (s *side) recovery(ctx context.Context, what string, check func(context.Con
 		return nil, err
 	}
 	checked := time.Since(began)
-	u, err := s.usage(ctx)
+	u, err := s.usage()
 	if err != nil {
 		return nil, err
 	}
 	return []value{
 		{name: "kill -9 to ready", unit: "s", value: ready.Seconds()},
 		{name: "kill -9 to " + what, unit: "s", value: checked.Seconds()},
-		{name: "RSS of all nodes after the restart", unit: "MiB", value: float64(u.rss) / mib},
+		{name: "RSS of all nodes after the restart", unit: "MiB", value: u.rss},
 	}, nil
 }
 
@@ -89,14 +79,11 @@ func idleRegions(ctx context.Context, s *side) (values []value, err error) {
 		return values, err
 	}
 	nodes := slices.Clone(s.state.Nodes)
-	victim, most := 0, 0.0
-	for i, n := range nodes {
-		if led, err := s.subset(n).metric(ctx, "braid_region_leaders"); err != nil {
-			return values, err
-		} else if led > most {
-			victim, most = i, led
-		}
+	led, err := s.metricByNode(ctx, leadersMetric)
+	if err != nil {
+		return values, err
 	}
+	victim := slices.Index(led, slices.Max(led))
 	if err := s.subset(nodes[victim]).kill(); err != nil {
 		return values, err
 	}
@@ -128,19 +115,19 @@ func (s *side) idlePhase(ctx context.Context, running *servers) ([]value, error)
 		return nil, err
 	}
 	const sent = "braid_raftstore_messages_sent_total"
-	before, errBefore := running.metric(ctx, sent)
-	u, errUsage := running.idleUsage(ctx, s.Duration)
-	after, errAfter := running.metric(ctx, sent)
-	groups, errGroups := running.metric(ctx, "braid_raftstore_groups")
-	if err := errors.Join(errBefore, errUsage, errAfter, errGroups); err != nil {
+	before, errBefore := running.totals(ctx, sent, syncsMetric)
+	idle, errIdle := running.idleCost(ctx, s.Duration)
+	after, errAfter := running.totals(ctx, sent, syncsMetric, groupsMetric)
+	u, errUsage := running.usage()
+	if err := errors.Join(errBefore, errIdle, errAfter, errUsage); err != nil {
 		return nil, err
 	}
 	return []value{
-		{name: "CPU of all nodes", unit: "% of a core", value: 100 * u.cpu.Seconds() / s.Duration.Seconds()},
-		{name: "RSS of all nodes", unit: "MiB", value: float64(u.rss) / mib},
-		{name: "replicas", unit: unitCount, value: groups},
-		{name: "Raft messages in " + s.Duration.String(), unit: unitCount, value: after - before},
-		{name: "syncs in " + s.Duration.String(), unit: unitCount, value: u.syncs},
+		{name: "CPU of all nodes", unit: "% of a core", value: 100 * idle.cpu.Seconds() / s.Duration.Seconds()},
+		{name: "RSS of all nodes", unit: "MiB", value: u.rss},
+		{name: "replicas", unit: unitCount, value: after[groupsMetric]},
+		{name: "Raft messages in " + s.Duration.String(), unit: unitCount, value: after[sent] - before[sent]},
+		{name: "syncs in " + s.Duration.String(), unit: unitCount, value: after[syncsMetric] - before[syncsMetric]},
 		{name: "a write to every region", unit: "s", value: writing.Seconds(), failed: c.failed.Load()},
 	}, nil
 }

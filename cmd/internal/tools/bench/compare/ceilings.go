@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/pprof/profile"
 	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/internal/tools/bench"
@@ -25,9 +26,8 @@ import (
 const Ceilings = "ceilings"
 
 const (
-	oneRegionStage  = "one-region"
-	ceilingGoal     = 100_000
-	gcRemovedMetric = "etcd_debugging_mvcc_db_compaction_keys_total"
+	oneRegionStage = "one-region"
+	ceilingGoal    = 100_000
 )
 
 // serialStage is work that one goroutine does, known by functions on its stack.
@@ -55,6 +55,33 @@ var serialStages = []serialStage{
 	{name: "MVCC GC", functions: []string{"braid/cmd/internal/server/store.(*Collector).collectLoop"}, perVersion: true},
 }
 
+// cpuSample is the CPU time of one call stack, innermost function first.
+type cpuSample struct {
+	stack []string
+	cpu   time.Duration
+}
+
+func parseCPUProfile(data []byte) (samples []cpuSample, err error) {
+	p, err := profile.ParseData(data)
+	if err != nil {
+		return nil, err
+	}
+	cpu, err := p.SampleIndexByName("cpu")
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range p.Sample {
+		sample := cpuSample{cpu: time.Duration(s.Value[cpu])}
+		for _, location := range s.Location {
+			for _, line := range location.Line { // more than one with inlining
+				sample.stack = append(sample.stack, line.Function.Name)
+			}
+		}
+		samples = append(samples, sample)
+	}
+	return samples, nil
+}
+
 // within reports whether a sample is of one of the functions or of their closures.
 func (s cpuSample) within(functions []string) bool {
 	return slices.ContainsFunc(s.stack, func(frame string) bool {
@@ -67,24 +94,21 @@ func (st serialStage) busy(c stageCPU) time.Duration {
 	return c.total + c.helpers/time.Duration(max(st.helperCount, 1))
 }
 
-func ceilingsSuite() []stage {
-	stages := []stage{{
-		name: Ceilings, about: "CPU per write of each stage that is one goroutine, and the rate that it allows",
-		measure: func(ctx context.Context, s *side) ([]value, error) { return ceilings(ctx, s, false) },
-		flags: func(p params) []string {
-			o := p.Kube.options(bench.RealisticProfile)
-			return append(splitAt(o.Splits()), "--enable-pprof")
-		},
-	}, {
-		name: oneRegionStage, about: "the same for the worker of a region that takes every write",
-		measure: func(ctx context.Context, s *side) ([]value, error) { return ceilings(ctx, s, true) },
-		flags:   func(params) []string { return []string{"--region-split-bytes=0", "--enable-pprof"} },
-	}}
-	for i := range stages {
-		st := &stages[i]
-		st.group, st.life, st.space, st.once, st.multiOnly = st.name, fresh, keySpace, true, true
+func ceilingsSuite() suite {
+	byKind := func(p params) []string {
+		return append(regionsByKind(p.Kube.options(bench.RealisticProfile)), "--enable-pprof")
 	}
-	return stages
+	oneRegion := func(params) []string { return []string{"--region-split-bytes=0", "--enable-pprof"} }
+	return suite{data: params.ceilingsData, multiOnly: true, groups: []group{
+		{life: fresh, once: true, flags: byKind, stages: []stage{{
+			name: Ceilings, about: "CPU per write of each stage that is one goroutine, and the rate that it allows",
+			measure: func(ctx context.Context, s *side) ([]value, error) { return ceilings(ctx, s, false) },
+		}}},
+		{life: fresh, once: true, flags: oneRegion, stages: []stage{{
+			name: oneRegionStage, about: "the same for the worker of a region that takes every write",
+			measure: func(ctx context.Context, s *side) ([]value, error) { return ceilings(ctx, s, true) },
+		}}},
+	}}
 }
 
 func (p params) ceilingsData() string {
@@ -184,7 +208,7 @@ func ceilings(ctx context.Context, s *side, oneRegion bool) (values []value, err
 			profilers.Go(func() (err error) { nodes[i], err = s.profile(ctx, i, file); return err })
 		}
 	})
-	removed, errRemoved := s.metricByNode(ctx, gcRemovedMetric) // the cluster is new, so none was removed before
+	removed, errRemoved := s.metricByNode(ctx, removedMetric) // the cluster is new, so none was removed before
 	if err := errors.Join(err, profilers.Wait(), errRemoved); err != nil {
 		return nil, err
 	}

@@ -15,31 +15,16 @@ import (
 
 const sectionCloud = "with the delays of a cloud"
 
-// cloudStages have their own clusters, because peer addresses are fixed at creation. The data is small, so that the
-// delays decide. The heavy load comes last, so that what it leaves behind delays no other.
-func cloudStages() []stage {
-	stages := []stage{
+// cloudGroup has its own clusters, because peer addresses are fixed at creation. The data is small, so that the
+// delays decide. The heavy load is late, so that what it leaves behind delays no other.
+func cloudGroup() group {
+	return group{delayed: true, space: cloudSpace, prepare: fill, stages: []stage{
 		{name: "cloud", about: "one client's puts, gets and transactions, and puts of 16, with --cloud-sync and --cloud-round-trip", measure: cloudLatency},
-		{name: "cloud-puts", about: "puts of 1,000 clients with those delays", measure: cloudPuts},
-	}
-	for i := range stages {
-		st := &stages[i]
-		st.group, st.delayed, st.space = "cloud", true, cloudSpace
-		st.flags = func(p params) []string { p.Keys = cloudSpace(p); return evenRegions(p) }
-		st.prepare = func(ctx context.Context, s *side) error { return s.fillOnce(ctx) }
-	}
-	return stages
+		{name: "cloud-puts", about: "puts of 1,000 clients with those delays", late: true, measure: cloudPuts},
+	}}
 }
 
 func cloudSpace(p params) int64 { return max(p.Keys/50, keysMin) }
-
-func (s *side) fillOnce(ctx context.Context) error {
-	if s.filled {
-		return nil
-	}
-	s.filled = true
-	return bench.Fill(ctx, s.target(), s.sized("put"), s.show)
-}
 
 // cloudJob sends a number of requests per million --keys, but enough for a stable result.
 func (s *side) cloudJob(l bench.Load, clients int, requests, least int64) job {
@@ -52,7 +37,7 @@ func cloudLatency(ctx context.Context, s *side) (values []value, err error) {
 	if err != nil {
 		return nil, err
 	}
-	put, err := s.atEachNode(ctx, s.cloudJob(s.sized("put"), 1, 250, 100), sectionCloud, "puts, one client")
+	put, err := s.atEachNode(ctx, s.cloudJob(s.load("put"), 1, 250, 100), sectionCloud, "puts, one client")
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +46,7 @@ func cloudLatency(ctx context.Context, s *side) (values []value, err error) {
 	if err != nil {
 		return nil, err
 	}
-	get, err := s.atEachNode(ctx, s.cloudJob(s.sized("get"), 1, 250, 100), sectionCloud, "linearizable gets, one client")
+	get, err := s.atEachNode(ctx, s.cloudJob(s.load("get"), 1, 250, 100), sectionCloud, "linearizable gets, one client")
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +54,7 @@ func cloudLatency(ctx context.Context, s *side) (values []value, err error) {
 	if err != nil {
 		return nil, err
 	}
-	few, err := s.complete(ctx, s.cloudJob(s.sized("put"), 16, 6000, 2000))
+	few, err := s.complete(ctx, s.cloudJob(s.load("put"), 16, 6000, 2000))
 	if err != nil {
 		return nil, err
 	}
@@ -81,20 +66,16 @@ func cloudPuts(ctx context.Context, s *side) ([]value, error) {
 	if err != nil {
 		return nil, err
 	}
-	servers, err := s.processUsage(ctx)
-	if err != nil {
-		return nil, err
-	}
-	r, err := s.complete(ctx, s.cloudJob(s.sized("put"), 1000, 40_000, 15_000))
-	if err != nil {
-		return nil, err
-	}
+	var r *result
+	used, err := s.costOf(func() (err error) {
+		r, err = s.complete(ctx, s.cloudJob(s.load("put"), 1000, 40_000, 15_000))
+		return err
+	})
 	after, errHelper := processCPU(s.delays.PID)
-	used, errServers := s.processUsage(ctx)
-	if err := errors.Join(errHelper, errServers); err != nil {
+	if err := errors.Join(err, errHelper); err != nil {
 		return nil, err
 	}
-	s.note(fmt.Sprintf("adding the delays took %.0f%% as much CPU as the servers", 100*(after-before).Seconds()/(used.cpu-servers.cpu).Seconds()))
+	s.note(fmt.Sprintf("adding the delays took %.0f%% as much CPU as the servers", 100*(after-before).Seconds()/used.cpu.Seconds()))
 	return []value{r.throughput(sectionCloud, "puts, 1,000 clients", 0)}, nil
 }
 
@@ -105,14 +86,12 @@ type delayTotals struct {
 	revision             int64
 }
 
-func (s *side) delayTotals(ctx context.Context) (t delayTotals, err error) {
-	const braid, etcd = "braid_raftstore_wal_sync_duration_seconds", "etcd_disk_wal_fsync_duration_seconds"
-	errs := make([]error, 4)
-	t.Stats, errs[0] = s.delays.Stats()
-	t.walSyncs, errs[1] = s.metric(ctx, braid+"_count", etcd+"_count")
-	t.walSeconds, errs[2] = s.metric(ctx, braid+"_sum", etcd+"_sum")
-	t.revision, errs[3] = s.revision(ctx)
-	return t, errors.Join(errs...)
+func (s *side) delayTotals(ctx context.Context) (delayTotals, error) {
+	const syncs = "etcd_disk_wal_fsync_duration_seconds"
+	stats, errStats := s.delays.Stats()
+	totals, errTotals := s.totals(ctx, syncs+"_count", syncs+"_sum")
+	revision, errRevision := s.revision(ctx)
+	return delayTotals{stats, totals[syncs+"_count"], totals[syncs+"_sum"], revision}, errors.Join(errStats, errTotals, errRevision)
 }
 
 // delaysSince reports the delays of the puts since before, and fails if they bypassed one.

@@ -3,43 +3,13 @@ package compare
 import (
 	"context"
 	"errors"
-	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"braid/cmd/internal/tools/bench"
 	"braid/cmd/internal/tools/bench/render"
 )
-
-func TestParseCPU(t *testing.T) {
-	got, err := parseCPU("17 (a (b) c) S 1 17 17 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 9 0 100 1 2")
-	if err != nil || got != 3*time.Second {
-		t.Error(got, err)
-	}
-	if _, err := parseCPU("17 (x) S 1"); err == nil {
-		t.Error("a short line was read")
-	}
-	if cpu, err := processCPU(os.Getpid()); err != nil || cpu < 0 {
-		t.Error(cpu, err)
-	}
-	if rss, err := processMemory(os.Getpid(), "VmRSS"); err != nil || rss < 1<<20 {
-		t.Error(rss, err)
-	}
-}
-
-func TestParseWritten(t *testing.T) {
-	stats := "   7       0 loop0 0 0 0 0 0 0 0 0 0 0 0\n 254       1 vda1 1 2 3 4 5 6 1000 8 0 1 2\n"
-	if got, err := parseWritten(stats, device{254, 1}); err != nil || got != 512_000 {
-		t.Error(got, err)
-	}
-	if _, err := parseWritten(stats, device{254, 2}); err == nil {
-		t.Error("a device that is not there was read")
-	}
-}
 
 func TestSumMetrics(t *testing.T) {
 	text := "# HELP a_total x\na_total{x=\"1\"} 2\na_total{x=\"} 3\"} 3\na_total_more 7\nb 1.5e3\n"
@@ -54,11 +24,11 @@ func TestInterruptedStage(t *testing.T) {
 	old := value{name: "rate", unit: "/s", value: 7, higher: true}
 	table := &Table{}
 	table.add(1, "gets", Multi, old)
-	sides := []*side{{servers: &servers{system: System{Name: Multi}}, params: params{nodes: 1}}}
-	o := Options{Rounds: 2, Driver: Driver{Bar: bench.NewBar(io.Discard)}}
-	rounds := 0
+	var rounds int
+	var interrupt func()
 	st := stage{name: "gets", measure: func(context.Context, *side) ([]value, error) {
 		if rounds--; rounds < 0 {
+			interrupt()
 			return nil, context.Canceled
 		}
 		return []value{{name: "rate", unit: "/s", value: 9, higher: true}}, nil
@@ -68,7 +38,10 @@ func TestInterruptedStage(t *testing.T) {
 		want   []float64
 	}{{0, []float64{7}}, {1, []float64{9}}, {2, []float64{9, 9}}} {
 		rounds = c.rounds
-		if err := o.runStage(t.Context(), st, sides, table); (err == nil) != (c.rounds == 2) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		interrupt = cancel
+		if err := runStages(ctx, t, Options{Rounds: 2}, table, []System{{Name: Multi}}, st); err != nil {
 			t.Errorf("%d rounds: %v", c.rounds, err)
 		}
 		if got := table.Rows[0].Values[Multi]; len(table.Rows) != 1 || !slices.Equal(got, c.want) {
@@ -174,7 +147,7 @@ func TestRowsFollowTheSuite(t *testing.T) {
 	}{{1, "gets"}, {3, "memory"}, {1, "puts"}, {3, "puts"}} {
 		table.add(at.nodes, at.stage, Multi, value{name: "x", value: 1})
 	}
-	table.sort(suites["readme"])
+	table.sort(suites[Readme].stageNames())
 	var got []string
 	for _, r := range table.Rows {
 		got = append(got, nodesText(r.Nodes)+" "+r.Stage)
@@ -188,8 +161,9 @@ func TestRowsFollowTheSuite(t *testing.T) {
 // written twice.
 func TestDiskStageIsNotYoung(t *testing.T) {
 	for _, scale := range []float64{0.01, 0.5, 1} {
-		s := &side{params: params{nodes: 1, scale: scale}, space: diskSpace(params{nodes: 1, scale: scale})}
-		l := s.load(one("put"))
+		s := &side{params: (&Options{Suite: Readme, Scale: scale, Sizes: DefaultSizes()}).params()}
+		s.space = diskSpace(s.params)
+		l := s.load("put")
 		if put := l.Keys.Space * int64(l.Keys.Size+l.ValueSize); put < 300<<20 {
 			t.Errorf("scale %g: %d bytes are put", scale, put)
 		}
@@ -217,31 +191,11 @@ func TestOptionsValidate(t *testing.T) {
 	}
 }
 
-// TestSuitesAreWhole checks what Run takes for granted: stages of a group stand together and share
-// a key space, and the placements stand for all 27.
-func TestSuitesAreWhole(t *testing.T) {
+// --stages and the kept results know a stage only by its name.
+func TestStageNamesAreUnique(t *testing.T) {
 	for name, suite := range suites {
-		if name == Latency { // Run refuses it
-			continue
+		if names := slices.Sorted(slices.Values(suite.stageNames())); len(slices.Compact(slices.Clone(names))) != len(names) {
+			t.Errorf("%s has the stages %q", name, names)
 		}
-		seen := map[string]bool{}
-		for i, st := range suite {
-			p := params{nodes: 3, scale: 0.3}
-			if i > 0 && suite[i-1].group == st.group {
-				if suite[i-1].space(p) != st.space(p) {
-					t.Errorf("%s: %s has another key space than its group", name, st.name)
-				}
-			} else if seen[st.group] {
-				t.Errorf("%s: group %s is torn apart", name, st.group)
-			}
-			seen[st.group] = true
-		}
-	}
-	weight := 0.0
-	for _, p := range threeNodes {
-		weight += p.weight
-	}
-	if weight != 27 {
-		t.Errorf("placements stand for %g of 27", weight)
 	}
 }

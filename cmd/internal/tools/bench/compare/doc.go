@@ -1,16 +1,10 @@
-// Package compare measures stores side by side on one machine: braid with many raft groups, braid
-// with a single one, and an etcd binary. It starts a cluster of each on loopback, runs a suite of
-// loads against them in turn, and collects one table.
+// Package compare measures stores side by side on one machine: Braid in multi-group and single-group mode, other builds
+// of it, and etcd.
 //
-// A suite is a list of stages, a stage a few loads that need the same data. Run owns the clusters:
-// it starts those of a stage's group, together or one at a time (see lifecycle), lets them take
-// rounds in turn, and removes them before the next group. Servers are ordinary processes (package
-// cluster); an interrupted run stops them too and keeps its results. On Linux they
-// also die if this process is killed.
+// Run measures a suite into a Table, RunLatency the hops and syncs of each operation, and RunScale clusters of several
+// sizes. Each describes its work as plans. The runner in runner.go starts a plan's clusters on loopback, gives them
+// turns, and removes them. Servers are ordinary processes; an interrupted run stops them and keeps its results. On
+// Linux they also die if this process is killed.
 //
-// RunScale compares cluster sizes instead, one cluster at a time. RunLatency does so for the latency of
-// each operation, with delays that outweigh the CPU. All three start their clusters through a Driver, keep their
-// Results with Save, and describe them to package render.
-//
-// Servers and clients share the machine, so the ratios mean something and the rates do not.
+// Servers and clients share the machine, so ratios are more reliable than rates.
 package compare

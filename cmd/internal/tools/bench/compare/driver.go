@@ -1,14 +1,20 @@
 package compare
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
 	"time"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/cluster"
+	"braid/cmd/internal/tools/freeport"
 )
 
 // Driver is what all benchmarks share: the clusters to start, and where progress and results go.
@@ -40,41 +46,54 @@ func (d *Driver) keep(r Results) error {
 	return Save(d.Keep, r)
 }
 
-// eachCluster calls measure for each system at each of its sizes, until ctx ends. It goes on after a failure, because
-// the other clusters' results stand by themselves.
-func (d *Driver) eachCluster(ctx context.Context, sizes func(System) []int, measure func(sys System, nodes int) error) (failures error) {
-	for _, sys := range d.Systems {
-		for _, nodes := range sizes(sys) {
-			err := measure(sys, nodes)
-			if ctx.Err() != nil {
-				return errors.Join(failures, cmp.Or(err, ctx.Err()))
-			}
-			if err != nil {
-				d.note("FAILED: " + err.Error())
-				failures = errors.Join(failures, err)
-			}
-		}
-	}
-	return failures
-}
-
-// startNew starts a cluster in a new directory. configure is as for start.
-func (d *Driver) startNew(ctx context.Context, sys System, nodes int, args []string, configure func(*servers) error) (*servers, error) {
-	dir, err := freshDir(d.Dir, clusterName(sys, nodes))
+// start starts a cluster in a new directory, or in the one that keepAs names. configure is called first.
+func (d *Driver) start(ctx context.Context, c clusterID, keepAs string, configure func(*servers) error) (*servers, error) {
+	base, err := freeport.Range(2 * c.nodes)
 	if err != nil {
 		return nil, err
 	}
-	return d.startIn(ctx, dir, sys, nodes, args, configure)
-}
-
-func (d *Driver) startIn(ctx context.Context, dir string, sys System, nodes int, args []string, configure func(*servers) error) (*servers, error) {
-	if !sys.isEtcd() {
-		args = append(args, d.NodeFlags...)
+	dir, err := d.clusterDir(c, keepAs)
+	if err != nil {
+		return nil, err
 	}
-	return start(ctx, sys, nodes, dir, args, configure)
+	s := &servers{
+		clusterID: c, dir: dir, keep: keepAs != "", show: d.Bar.Show, note: func(line string) { d.note(fmt.Sprintf("  %s: %s", c, line)) },
+		opts: cluster.Options{Dir: dir, Nodes: c.nodes, BasePort: base, Binary: c.system.Binary, Env: c.system.Env, DieWithThread: true, Out: io.Discard},
+	}
+	s.opts.Given.Args = s.keep
+	if err := configure(s); err != nil {
+		return nil, errors.Join(err, s.remove())
+	}
+	if !c.system.isEtcd() {
+		s.opts.Args = append(s.opts.Args, d.NodeFlags...)
+	}
+	if err := s.launch(ctx); err != nil {
+		return nil, fmt.Errorf("failed to start the cluster: %w", errors.Join(err, s.remove()))
+	}
+	return s, nil
 }
 
-func clusterName(sys System, nodes int) string { return fmt.Sprintf("%s-%d", sys.Name, nodes) }
+func (d *Driver) clusterDir(c clusterID, keepAs string) (string, error) {
+	name := fmt.Sprintf("%s-%d", c.system.Name, c.nodes)
+	if keepAs != "" {
+		return filepath.Join(d.Dir, keepAs+"-"+name), nil
+	}
+	if err := os.MkdirAll(d.Dir, 0o700); err != nil {
+		return "", err
+	}
+	dir, err := os.MkdirTemp(d.Dir, name+"-")
+	return filepath.Clean(dir), err
+}
+
+// clusters lists each system at each of its sizes.
+func (d *Driver) clusters(sizes func(System) []int) (all []clusterID) {
+	for _, sys := range d.Systems {
+		for _, nodes := range sizes(sys) {
+			all = append(all, clusterID{sys, nodes})
+		}
+	}
+	return all
+}
 
 // version returns what the system's binary says of its build.
 func (s System) version(ctx context.Context) (string, error) {
@@ -86,3 +105,17 @@ func (s System) version(ctx context.Context) (string, error) {
 }
 
 func today() string { return time.Now().UTC().Format(time.DateOnly) }
+
+// machine says in a line where the numbers come from.
+func machine() string {
+	model := runtime.GOARCH
+	if info, err := os.ReadFile("/proc/cpuinfo"); err == nil {
+		for line := range strings.Lines(string(info)) {
+			if name, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(name) == "model name" {
+				model = strings.TrimSpace(value)
+				break
+			}
+		}
+	}
+	return fmt.Sprintf("%d cores (%s), servers and clients on the same machine", runtime.NumCPU(), model)
+}

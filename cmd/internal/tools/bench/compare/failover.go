@@ -26,12 +26,10 @@ const (
 	failoverSettle = 5 * time.Second
 )
 
-func failoverSuite() []stage {
-	return []stage{{
-		name: Failover, about: "time from kill -9 of the leader until every region takes puts, with --cloud-sync and --cloud-round-trip",
-		group: Failover, delayed: true, space: keySpace, measure: failover,
-		flags: func(p params) []string { return splitAt(p.regionKeys().Splits(p.Regions)) },
-	}}
+func failoverSuite() suite {
+	return suite{data: params.failoverData, groups: []group{{delayed: true, flags: regionPerKey, stages: []stage{
+		{name: Failover, about: "time from kill -9 of the leader until every region takes puts, with --cloud-sync and --cloud-round-trip", measure: failover},
+	}}}}
 }
 
 func (p params) failoverData() string {
@@ -54,11 +52,11 @@ func failover(ctx context.Context, s *side) ([]value, error) {
 	if err := putEverywhere(ctx, conns, s.regionKeys()); err != nil {
 		return nil, err
 	}
-	leader, err := leaderAmong(ctx, conns)
+	leaders, err := s.leadersAmong(ctx, s.state.Nodes)
 	if err != nil {
 		return nil, err
 	}
-	began := time.Now()
+	leader, began := leaders.main, time.Now()
 	if err := s.subset(s.state.Nodes[leader]).kill(); err != nil {
 		return nil, err
 	}
@@ -67,20 +65,6 @@ func failover(ctx context.Context, s *side) ([]value, error) {
 	}
 	pause := time.Since(began)
 	return []value{{name: "kill -9 of the leader to puts in all regions", unit: "s", value: pause.Seconds()}}, s.launch(ctx)
-}
-
-// leaderAmong returns the index of the connection whose member leads.
-func leaderAmong(ctx context.Context, conns []*clientv3.Client) (int, error) {
-	for i, conn := range conns {
-		status, err := conn.Status(ctx, conn.Endpoints()[0])
-		if err != nil {
-			return 0, err
-		}
-		if status.Leader == status.Header.MemberId {
-			return i, nil
-		}
-	}
-	return 0, errors.New("no member is the leader")
 }
 
 // putEverywhere returns when a put of every key has succeeded. The keys are spread over the connections.

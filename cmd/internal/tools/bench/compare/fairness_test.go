@@ -9,7 +9,7 @@ import (
 )
 
 func TestFirstCountPrecedesOtherCounts(t *testing.T) {
-	for _, st := range suites[Summary] {
+	for _, st := range suites[Summary].stages() {
 		if (st.name == "first-count" || st.name == "list" || st.name == "count") && st.restarted != (st.name == "first-count") {
 			t.Errorf("only first-count should find the key count cache empty, but %s has restarted = %v", st.name, st.restarted)
 		}
@@ -31,7 +31,7 @@ func TestEtcdRestartsWithItsWALCached(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]int{Etcd: 2, Tuned: 2, Multi: 1} {
-		if paths, err := (&servers{system: System{Name: name}, dir: dir}).cachedFiles(); err != nil || len(paths) != want {
+		if paths, err := (&servers{clusterID: clusterID{system: System{Name: name}}, dir: dir}).cachedFiles(); err != nil || len(paths) != want {
 			t.Errorf("%s: %v, %v", name, paths, err)
 		}
 	}

@@ -1,22 +1,75 @@
 package compare
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"os"
-	"strconv"
+	"math/rand/v2"
 	"strings"
 	"time"
 
 	"braid/cmd/internal/tools/bench"
 )
 
-const (
-	// stealMax is the share of the machine's CPU time that its host and the other clusters may take during a measurement.
-	stealMax = 0.1
-	// attemptsMax bounds the repetitions on a host that stays busy.
-	attemptsMax = 3
-)
+// load is a load of one kind over all keys.
+func (s *side) load(kind string) bench.Load {
+	l := bench.Load{Mix: []bench.Share{one(kind)}, Keys: bench.Keys{Space: s.space, Size: 16}, ValueSize: s.ValueSize}
+	l.Defaults()
+	return l
+}
+
+func one(kind string) bench.Share { return bench.Share{Kind: kind, Weight: 1} }
+
+// options spread clients evenly over the nodes, about ten to a connection.
+func (s *servers) options(clients int, d time.Duration) bench.Options {
+	return bench.Options{Clients: clients, Connections: max(clients/10/s.nodes, 1) * s.nodes, WarmUp: d / 3, Duration: d, Timeout: 10 * time.Second, Seed: rand.Uint64()}
+}
+
+// result is a report with what the servers used meanwhile.
+type result struct {
+	*bench.Report
+	cost
+}
+
+func (s *side) send(ctx context.Context, l bench.Load, o bench.Options) (*result, error) {
+	return s.sendTo(ctx, s.target(), l, o)
+}
+
+func (s *side) sendTo(ctx context.Context, target bench.Target, l bench.Load, o bench.Options) (*result, error) {
+	var before, after usage
+	rep, err := bench.Run(ctx, target, l, o, bench.Observer{
+		Progress: s.show,
+		Begin:    func() (err error) { before, err = s.usage(); return err },
+		End:      func() (err error) { after, err = s.usage(); return err },
+	})
+	if err := cmp.Or(ctx.Err(), err); err != nil { // half a round is no round
+		return nil, err
+	}
+	if rep.Failed() > 0 {
+		s.note(fmt.Sprintf("%s: errors: %v", l.Name, rep.Errors))
+	}
+	return &result{rep, after.since(before)}, nil
+}
+
+// count is the number of successful requests.
+func (r *result) count() (n int64) {
+	for _, k := range r.Kinds {
+		if k.Kind != "watch event" {
+			n += k.Count
+		}
+	}
+	return n
+}
+
+func (r *result) perSecond() float64 { return float64(r.count()) / r.Seconds }
+
+// cpuMicros is the servers' CPU time for each of n, or 0 without any.
+func (r *result) cpuMicros(n int64) float64 {
+	if n == 0 {
+		return 0
+	}
+	return 1e6 * r.cpu.Seconds() / float64(n)
+}
 
 // job is a closed-loop load of a fixed size. With a fixed time instead, a faster system would store more, and leave
 // more background work to the next measurement.
@@ -41,23 +94,17 @@ func (s *side) complete(ctx context.Context, j job) (r *result, err error) {
 			return nil, err
 		}
 	}
-	err = undisturbed(s.machineCPU, s.note, func() error {
+	err = undisturbed(s.note, func() (float64, error) {
 		if err := s.settle(ctx, s.Settle); err != nil {
-			return err
+			return 0, err
 		}
-		if r, err = s.sendRequests(ctx, j, j.requests); err != nil {
-			return err
-		}
-		sent, err := s.processUsage(ctx)
+		r, err = s.sendRequests(ctx, j, j.requests)
 		if err != nil {
-			return err
+			return 0, err
 		}
-		if err := s.settle(ctx, s.Settle); err != nil {
-			return err
-		}
-		idle, err := s.processUsage(ctx)
-		r.cpu += idle.cpu - sent.cpu
-		return err
+		deferred, err := s.costOf(func() error { return s.settle(ctx, s.Settle) })
+		r.cpu += deferred.cpu
+		return r.stolen, err
 	})
 	return r, err
 }
@@ -66,29 +113,33 @@ func (s *side) complete(ctx context.Context, j job) (r *result, err error) {
 // of all requests together; a mean of the nodes' rates would favour the fastest.
 func (s *side) atEachNode(ctx context.Context, j job, section, name string) (v value, err error) {
 	endpoints := j.target.Endpoints
-	err = undisturbed(s.machineCPU, s.note, func() error {
+	err = undisturbed(s.note, func() (float64, error) {
 		if err := s.settle(ctx, s.Settle); err != nil {
-			return err
+			return 0, err
 		}
 		v = value{section: section, name: name, unit: "/s", higher: true}
-		var count, seconds float64
+		var count, seconds, stolenSeconds float64
 		var medians []string
 		for i := range endpoints {
 			j.target.Endpoints = endpoints[i : i+1]
 			if _, err := s.sendRequests(ctx, j, max(j.warmUp, 1)); err != nil {
-				return err
+				return 0, err
 			}
 			r, err := s.sendRequests(ctx, j, j.requests)
 			if err != nil {
-				return err
+				return 0, err
 			}
 			count, seconds, v.failed = count+float64(r.count()), seconds+r.Seconds, v.failed+r.Failed()
+			stolenSeconds += r.stolen * r.Seconds
 			v.reads = deviceReads{v.reads.bytes + r.reads.bytes, v.reads.took + r.reads.took}
 			medians = append(medians, fmt.Sprintf("%.2f", r.Kinds[0].Latency.P50))
 		}
+		if count == 0 {
+			return 0, fmt.Errorf("%s: all %d requests failed", name, v.failed)
+		}
 		v.value = count / seconds
 		s.note(fmt.Sprintf("%s: p50 by node %s ms", name, strings.Join(medians, ", ")))
-		return nil
+		return stolenSeconds / seconds, nil
 	})
 	return v, err
 }
@@ -97,65 +148,4 @@ func (s *side) sendRequests(ctx context.Context, j job, count int64) (*result, e
 	o := s.options(j.clients, 0)
 	o.Count = count
 	return s.sendTo(ctx, j.target, j.load, o)
-}
-
-// machineCPU is the time of all CPUs since boot, in ticks.
-type machineCPU struct{ total, stolen int64 }
-
-// machineCPU counts the time of the other clusters as stolen: they may begin background work after they were idle.
-func (s *side) machineCPU() (machineCPU, error) {
-	c, err := readMachineCPU()
-	c.stolen += int64(s.othersCPU() / (time.Second / ticksPerSecond))
-	return c, err
-}
-
-func readMachineCPU() (machineCPU, error) {
-	stat, err := os.ReadFile("/proc/stat")
-	if err != nil {
-		return machineCPU{}, err
-	}
-	return parseMachineCPU(string(stat))
-}
-
-// parseMachineCPU reads the first line of /proc/stat. Steal is the eighth number; guest time, which follows, is
-// already part of user time.
-func parseMachineCPU(stat string) (c machineCPU, err error) {
-	line, _, _ := strings.Cut(stat, "\n")
-	fields := strings.Fields(line)
-	if len(fields) < 9 || fields[0] != "cpu" {
-		return c, fmt.Errorf("unexpected first line of /proc/stat: %q", line)
-	}
-	for _, f := range fields[1:9] {
-		if c.stolen, err = strconv.ParseInt(f, 10, 64); err != nil {
-			return machineCPU{}, fmt.Errorf("unexpected first line of /proc/stat: %w", err)
-		}
-		c.total += c.stolen
-	}
-	return c, nil
-}
-
-// undisturbed repeats a measurement during which the host took too much CPU time. The last attempt stands.
-func undisturbed(sample func() (machineCPU, error), note func(string), measure func() error) error {
-	for attempt := 1; ; attempt++ {
-		before, err := sample()
-		if err != nil {
-			return err
-		}
-		if err := measure(); err != nil {
-			return err
-		}
-		after, err := sample()
-		if err != nil {
-			return err
-		}
-		steal := float64(after.stolen-before.stolen) / float64(max(after.total-before.total, 1))
-		if steal <= stealMax {
-			return nil
-		}
-		if attempt == attemptsMax {
-			note(fmt.Sprintf("the host and other clusters took %.0f%% of the CPU in attempt %d; keeping an unreliable result", 100*steal, attempt))
-			return nil
-		}
-		note(fmt.Sprintf("the host and other clusters took %.0f%% of the CPU; repeating the measurement", 100*steal))
-	}
 }

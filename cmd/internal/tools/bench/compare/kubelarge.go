@@ -31,35 +31,32 @@ const (
 	largeStateFile          = "large.json"
 )
 
-func kubeLargeSuite() []stage {
+func kubeLargeSuite() suite {
+	flags := func(p params) []string {
+		return append(regionsByKind(p.largeOptions()), "--region-replicas=3", "--memory-budget-bytes=2GiB")
+	}
+	prepare := func(ctx context.Context, s *side) error { return s.guardDisk(ctx, runFreeMin, s.loadLarge) }
 	stages := []stage{
 		{name: "load", about: "write --objects objects with --values-gb GB of values", measure: largeLoad},
-		{name: "fixed-load", about: "write p99 of --fixed-nodes Kubernetes nodes, against the first GB of the store", measure: largeFixedLoad},
-		{name: "search", about: "the most Kubernetes nodes, with their write p99 and watch lag", measure: largeSearch},
-		{name: "list", about: "a list of every pod", measure: largeList},
-		{name: "restart", about: "memory, disk, and restart after kill -9", measure: largeRestart},
+		{name: "fixed-load", about: "write p99 of --fixed-nodes Kubernetes nodes, against the first GB of the store", measure: guarded(largeFixedLoad)},
+		{name: "search", about: "the most Kubernetes nodes, with their write p99 and watch lag", measure: guarded(largeSearch)},
+		{name: "list", about: "a list of every pod", measure: guarded(largeList)},
+		{name: "restart", about: "memory, disk, and restart after kill -9", measure: guarded(largeRestart)},
 	}
-	for i := range stages {
-		st, measure := &stages[i], stages[i].measure
-		st.group, st.life, st.space, st.once, st.multiOnly = KubeLarge, fresh, keySpace, true, true
-		st.flags = func(p params) []string {
-			o := p.largeOptions()
-			return append(splitAt(o.Splits()), "--region-replicas=3", "--memory-budget-bytes=2GiB")
-		}
-		st.measure = func(ctx context.Context, s *side) (values []value, err error) {
-			if s.large.err != nil {
-				return nil, fmt.Errorf("skipped: %w", s.large.err)
-			}
-			err = s.guardDisk(ctx, runFreeMin, func(ctx context.Context) error {
-				if s.large.err = s.loadLarge(ctx); s.large.err == nil {
-					values, err = measure(ctx, s)
-				}
-				return cmp.Or(s.large.err, err)
-			})
-			return values, err
-		}
+	return suite{data: params.largeData, anySize: true, multiOnly: true, groups: []group{
+		{life: fresh, once: true, flags: flags, prepare: prepare, stages: stages},
+	}}
+}
+
+// guarded ends a measurement before the disk fills.
+func guarded(measure measurement) measurement {
+	return func(ctx context.Context, s *side) (values []value, err error) {
+		err = s.guardDisk(ctx, runFreeMin, func(ctx context.Context) (err error) {
+			values, err = measure(ctx, s)
+			return err
+		})
+		return values, err
 	}
-	return stages
 }
 
 func (z Sizes) store() bench.KubeStore {
@@ -87,9 +84,6 @@ type largeState struct {
 	SmallP99   float64 // of the fixed load after the first step, in ms
 	SmallFails int64
 	Complete   bool
-
-	ready bool
-	err   error // that ended loading
 }
 
 // steps has about a GB each.
@@ -132,9 +126,6 @@ func (s *side) openLarge(ctx context.Context) error {
 // loadLarge fills the store, unless that is done. The small store is its first step, so nothing is written twice.
 func (s *side) loadLarge(ctx context.Context) error {
 	l := &s.large
-	if l.ready {
-		return nil
-	}
 	if err := s.openLarge(ctx); err != nil {
 		return err
 	}
@@ -160,7 +151,7 @@ func (s *side) loadLarge(ctx context.Context) error {
 			return err
 		}
 	}
-	l.Complete, l.ready = true, true
+	l.Complete = true
 	return l.save(s.dir)
 }
 
@@ -199,20 +190,11 @@ func (s *side) loadThrough(ctx context.Context, last int) error {
 
 // awaitRest waits for the work that loading leaves behind.
 func (s *side) awaitRest(ctx context.Context) error {
-	limit := 15 * s.Settle
-	w := &schedulerWatch{quiet: min(schedulerQuiet/3, s.Settle)} // without load, it has no rates to average
-	for end := time.Now().Add(limit); time.Now().Before(end); {
-		if finished, err := s.pollScheduler(ctx, w); err != nil {
-			return err
-		} else if finished {
-			return s.settle(ctx, time.Until(end))
-		}
-		if err := bench.Pause(ctx, time.Second); err != nil {
-			return err
-		}
+	end := time.Now().Add(15 * s.Settle)
+	if err := s.awaitScheduler(ctx, min(unloadedQuiet, s.Settle), 15*s.Settle); err != nil {
+		return err
 	}
-	s.note(fmt.Sprintf("the scheduler has not finished after %s; continuing", limit))
-	return nil
+	return s.settle(ctx, max(time.Until(end), 0))
 }
 
 // fixedLoad pauses the scheduler, whose first moves would slow only the small store and so flatter the ratio.

@@ -1,10 +1,8 @@
 package compare
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"time"
 
 	"braid/cmd/internal/tools/bench"
 )
@@ -14,13 +12,7 @@ const (
 	engineLogicalMetric = `braid_mvcc_engine_bytes{kind="logical"}`
 	flushedMetric       = "braid_mvcc_engine_flushed_bytes_total"
 	compactedMetric     = "braid_mvcc_engine_compacted_bytes_total"
-	removedMetric       = "etcd_debugging_mvcc_db_compaction_keys_total"
-	syncsMetric         = "etcd_disk_wal_fsync_duration_seconds_count"
-	leadersMetric       = "braid_region_leaders"
 	isLeaderMetric      = "etcd_server_is_leader"
-
-	// scrapeTimeout is long, because a saturated node serves its metrics slowly.
-	scrapeTimeout = 30 * time.Second
 )
 
 // nodeSample holds a node's metrics.
@@ -35,8 +27,6 @@ type nodeSample struct {
 }
 
 func sampleNode(ctx context.Context, url string) (n nodeSample, err error) {
-	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
-	defer cancel()
 	m, err := scrape(ctx, url, engineDiskMetric, engineLogicalMetric, flushedMetric, compactedMetric, removedMetric, syncsMetric, leadersMetric, isLeaderMetric)
 	if err != nil {
 		return n, err
@@ -58,7 +48,6 @@ type clusterSample struct {
 	bench.CycleState
 	nodes       []nodeSample
 	usage       usage
-	machine     machineCPU
 	deviceBytes int64
 	errDevice   error
 	disk        DiskUse // since the previous one
@@ -89,17 +78,11 @@ func newTrialMonitor(s *servers, k *bench.KubeCycles) *trialMonitor {
 
 func (m *trialMonitor) observe(ctx context.Context, state bench.CycleState) (finished bool, err error) {
 	c := clusterSample{CycleState: state, disk: m.files.take()}
-	c.usage, err = m.servers.processUsage(ctx)
+	c.usage, err = m.servers.usage()
 	if err != nil {
 		return false, err
 	}
-	c.machine, err = readMachineCPU()
-	if err != nil {
-		return false, err
-	}
-	dev, errDevice := deviceOf(m.servers.dir)
-	c.deviceBytes, err = dev.written()
-	c.errDevice = cmp.Or(errDevice, err)
+	c.deviceBytes, c.errDevice = deviceWritten(m.servers.dir)
 	finished = true
 	for i, node := range m.servers.state.Nodes {
 		n, err := sampleNode(ctx, node.Client+"/metrics")

@@ -82,10 +82,10 @@ func (m *trialMonitor) result(cycles *bench.CycleTrial) (*Trial, error) {
 
 func (t *Trial) addCosts(first, last clusterSample) {
 	writes := float64(last.Writes - first.Writes)
-	t.CPUMicros = float64((last.usage.cpu - first.usage.cpu).Microseconds()) / writes
-	t.GeneratorCPUMicros = float64((last.usage.generatorCPU - first.usage.generatorCPU).Microseconds()) / writes
-	t.Stolen = float64(last.machine.stolen-first.machine.stolen) / float64(max(last.machine.total-first.machine.total, 1))
-	t.reads = last.usage.reads.since(first.usage.reads)
+	used := last.usage.since(first.usage)
+	t.CPUMicros = float64(used.cpu.Microseconds()) / writes
+	t.GeneratorCPUMicros = float64(used.generatorCPU.Microseconds()) / writes
+	t.Stolen, t.reads = used.stolen, used.reads
 	if first.errDevice == nil && last.errDevice == nil {
 		t.DeviceBytes = new(float64(last.deviceBytes-first.deviceBytes) / writes)
 	}

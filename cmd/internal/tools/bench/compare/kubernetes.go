@@ -1,7 +1,6 @@
 package compare
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -21,14 +20,15 @@ const (
 	gcPassesMetric = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count"
 )
 
-// kubernetesStage has its own clusters, which hold only the profile's objects.
-func kubernetesStage(name string, profile bench.KubeProfile, life lifecycle, measure func(context.Context, *side) ([]value, error)) stage {
-	return stage{
-		name: name, about: "the largest cluster of `braid bench kubernetes --profile " + string(profile) + "`", group: name, life: life, space: keySpace,
-		flags:   func(p params) []string { o := p.Kube.options(profile); return splitAt(o.Splits()) },
-		measure: measure,
-	}
+// kubernetesGroup has its own clusters, which hold only the profile's objects.
+func kubernetesGroup(name string, profile bench.KubeProfile, measure measurement) group {
+	return group{life: fresh, flags: func(p params) []string { return regionsByKind(p.Kube.options(profile)) }, stages: []stage{
+		{name: name, about: "the largest cluster of `braid bench kubernetes --profile " + string(profile) + "`", measure: measure},
+	}}
 }
+
+// regionsByKind separates the kinds of objects, as the manual recommends for Kubernetes.
+func regionsByKind(o bench.KubeOptions) []string { return splitAt(o.Splits()) }
 
 // newPlane makes the side's control plane report its progress, and wait for idle servers and for their MVCC GC.
 func (s *side) newPlane(o bench.KubeOptions) (err error) {
@@ -54,13 +54,13 @@ func (s *side) noteTrial(t *bench.KubeTrial) {
 	}
 }
 
-// searchInPlace runs all trials on the side's cluster. It starts from the previous result, if there is one.
+// searchInPlace runs all trials on the side's cluster.
 func (s *side) searchInPlace(ctx context.Context, estimate int) (*bench.KubeSearch, error) {
 	if s.Kube.CompactOnce {
 		// The larger compaction lowers the limit, and a search from above leaves regions and garbage for later trials.
 		estimate -= estimate / 2
 	}
-	return s.plane.Search(ctx, cmp.Or(s.largest, estimate))
+	return s.plane.Search(ctx, estimate)
 }
 
 // searchNodes passes an estimate to search. It returns the nodes, their writes, and the writes at
@@ -75,7 +75,7 @@ func (s *side) searchNodes(ctx context.Context, section, name string, search fun
 	if err != nil {
 		return nil, nil, err
 	}
-	s.largest, best = found.Nodes, &bench.KubeTrial{}
+	best = &bench.KubeTrial{}
 	nodes := value{section: section, name: name, unit: unitCount, value: float64(found.Nodes), higher: true, headline: true,
 		generatorLimited: found.GeneratorLimited || found.FailedNodes == 0}
 	for _, t := range found.Trials {
@@ -91,15 +91,13 @@ func (s *side) searchNodes(ctx context.Context, section, name string, search fun
 }
 
 func largestChurnCluster(ctx context.Context, s *side) ([]value, error) {
-	if s.plane == nil {
-		o := s.Kube.options(bench.ChurnProfile)
-		if s.Kube.CompactOnce {
-			// A late compaction has a whole interval of history to discard, without a warm-up of that length.
-			o.Compactions, o.WarmUp, o.CompactionDelay = 1, o.Duration/4, o.Duration*3/4
-		}
-		if err := s.newPlane(o); err != nil {
-			return nil, err
-		}
+	o := s.Kube.options(bench.ChurnProfile)
+	if s.Kube.CompactOnce {
+		// A late compaction has a whole interval of history to discard, without a warm-up of that length.
+		o.Compactions, o.WarmUp, o.CompactionDelay = 1, o.Duration/4, o.Duration*3/4
+	}
+	if err := s.newPlane(o); err != nil {
+		return nil, err
 	}
 	values, _, err := s.searchNodes(ctx, sectionKubernetes, "Kubernetes nodes within the latency limits", s.searchInPlace)
 	if err != nil {

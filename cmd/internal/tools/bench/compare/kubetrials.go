@@ -56,28 +56,22 @@ func (o *Options) validateTrials() error {
 }
 
 // fixedTrials has a stage for each size.
-func fixedTrials(sizes []int) (stages []stage) {
+func fixedTrials(sizes []int) suite {
+	trials := suite{data: func(p params) string { return p.Trials.String() }}
 	for _, nodes := range sizes {
-		name := fmt.Sprintf("nodes-%d", nodes)
-		stages = append(stages, stage{
-			name: name, about: "one trial; there is such a stage for each of --kubernetes-sizes", group: name, life: fresh, space: keySpace,
-			flags: func(p params) []string { return trialFlags(p.Trials.of(nodes)) },
-			measure: func(ctx context.Context, s *side) ([]value, error) {
-				t, err := runTrial(ctx, s, s.Trials.of(nodes))
-				if err != nil {
-					return nil, err
-				}
-				return t.values(), nil
-			},
-		})
+		flags := func(p params) []string { return regionsByKind(p.Trials.of(nodes).Options()) }
+		measure := func(ctx context.Context, s *side) ([]value, error) {
+			t, err := runTrial(ctx, s, s.Trials.of(nodes))
+			if err != nil {
+				return nil, err
+			}
+			return t.values(), nil
+		}
+		trials.groups = append(trials.groups, group{life: fresh, flags: flags, stages: []stage{
+			{name: fmt.Sprintf("nodes-%d", nodes), about: "one trial; there is such a stage for each of --kubernetes-sizes", measure: measure},
+		}})
 	}
-	return stages
-}
-
-// trialFlags separates the kinds of objects, as the manual recommends for Kubernetes.
-func trialFlags(k *bench.KubeCycles) []string {
-	o := k.Options()
-	return splitAt(o.Splits())
+	return trials
 }
 
 // awaitWALPurge waits until etcd has deleted the WAL files of the bulk load. During a trial, that would stall it as no

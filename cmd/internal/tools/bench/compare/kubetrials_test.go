@@ -58,7 +58,7 @@ func TestTrialResult(t *testing.T) {
 		return clusterSample{CycleState: bench.CycleState{At: at, Compactions: compactions, Writes: int64(100 * n)}, nodes: []nodeSample{leader, node},
 			usage: usage{cpu: time.Duration(n) * time.Second}, deviceBytes: int64(1e6 * n), disk: DiskUse{DataEnd: data, DataPeak: 2 * data}}
 	}
-	m := &trialMonitor{servers: &servers{system: System{Name: "off"}}, cycles: &bench.KubeCycles{Count: 2, Speed: 5},
+	m := &trialMonitor{servers: &servers{clusterID: clusterID{system: System{Name: "off"}}}, cycles: &bench.KubeCycles{Count: 2, Speed: 5},
 		samples: []clusterSample{sample(0, 0, 1, 90, 0), sample(time.Minute, 1, 2, 30, 0), sample(2*time.Minute, 2, 3, 20, 3)}}
 	trial, err := m.result(&bench.CycleTrial{KubeTrial: &bench.KubeTrial{Nodes: 5000, Report: &bench.Report{}}})
 	if err != nil {

@@ -200,22 +200,21 @@ func (c *retryingClient) do(ctx context.Context, client int, op clientv3.Op) (re
 
 func (f *filler) describeNodes(ctx context.Context) (values []value, err error) {
 	for _, n := range f.state.Nodes {
-		keys, errKeys := f.subset(n).metric(ctx, "etcd_debugging_mvcc_keys_total")
-		groups, errGroups := f.subset(n).metric(ctx, "braid_raftstore_groups")
+		const keys = "etcd_debugging_mvcc_keys_total"
+		metrics, errMetrics := f.subset(n).totals(ctx, keys, groupsMetric)
 		data, errData := dirBytes(filepath.Join(f.dir, n.DataDir))
 		wal, errWAL := dirBytes(filepath.Join(f.dir, n.DataDir, "wal"))
-		rss, errRSS := processMemory(n.Process.PID, "VmHWM")
-		cpu, errCPU := processCPU(n.Process.PID)
-		if err := errors.Join(errKeys, errGroups, errData, errWAL, errRSS, errCPU); err != nil {
+		u, errUsage := f.subset(n).usage()
+		if err := errors.Join(errMetrics, errData, errWAL, errUsage); err != nil {
 			return nil, err
 		}
 		values = append(values,
-			value{name: n.Name + ": share of keys", unit: "%", value: 100 * keys / float64(f.total)},
-			value{name: n.Name + ": Raft groups", unit: unitCount, value: groups},
+			value{name: n.Name + ": share of keys", unit: "%", value: 100 * metrics[keys] / float64(f.total)},
+			value{name: n.Name + ": Raft groups", unit: unitCount, value: metrics[groupsMetric]},
 			value{name: n.Name + ": data directory", unit: "MiB", value: float64(data) / mib},
 			value{name: n.Name + ": of which WAL", unit: "MiB", value: float64(wal) / mib},
-			value{name: n.Name + ": peak RSS", unit: "MiB", value: float64(rss) / mib},
-			value{name: n.Name + ": CPU time", unit: "s", value: cpu.Seconds()})
+			value{name: n.Name + ": peak RSS", unit: "MiB", value: u.peakRSS},
+			value{name: n.Name + ": CPU time", unit: "s", value: u.cpu.Seconds()})
 	}
 	return values, nil
 }

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
-	"braid/cmd/internal/tools/bench"
 	"braid/cmd/internal/tools/bench/delay"
 	"braid/cmd/internal/tools/bench/latency"
 )
@@ -21,19 +21,19 @@ const (
 	latencyWarmUp = 2 * time.Second
 	// electionsOver outlasts the elections in the regions that a killed node led.
 	electionsOver = 5 * time.Second
-	// placedQuiet outlasts the scheduler's three seconds of patience.
-	placedQuiet = 5 * time.Second
+	// placeTimeout bounds the wait for a new cluster's scheduler to place the leaders.
+	placeTimeout = 20 * time.Second
 )
 
 // latencySuite only names the conditions, for the help and for --stages.
-func latencySuite() []stage {
-	return []stage{
+func latencySuite() suite {
+	return suite{anySize: true, groups: []group{{stages: []stage{
 		{name: string(latency.OneClient), about: "eight operations of one client, with delayed hops and syncs, beside five members of etcd"},
 		{name: string(latency.Mixed), about: "the same operations of 50 clients"},
 		{name: string(latency.Healthy), about: "150 puts/s of 50 clients"},
 		{name: string(latency.Far), about: "those puts, --settle after a follower has moved --far-round-trip away"},
 		{name: string(latency.Down), about: "those puts after a follower was killed"},
-	}
+	}}}}
 }
 
 // LatencyOptions add to Options what only the latency suite has.
@@ -69,13 +69,25 @@ func RunLatency(ctx context.Context, o LatencyOptions, r *latency.Report) error 
 		return ErrOtherResults
 	}
 	r.Settings, r.Machine, r.Date = settings, machine(), today()
-	return o.eachCluster(ctx, o.sizes, func(sys System, nodes int) error {
-		err := o.measureCluster(ctx, sys, nodes, r)
-		if err != nil {
-			return fmt.Errorf("%s, %s: %w", sys.Name, nodesText(nodes), err)
+	var tasks []task[*delayedCluster]
+	for _, st := range suites[Latency].stages() {
+		if o.chosen(st) {
+			tasks = append(tasks, task[*delayedCluster]{name: st.name, measure: func(ctx context.Context, c *delayedCluster, _ int) error {
+				return c.enter(ctx, latency.Condition(st.name), r)
+			}})
 		}
-		return nil
-	})
+	}
+	p := plan[*delayedCluster]{
+		clusters: o.clusters(o.sizes), life: alone, rounds: 1, phases: [][]task[*delayedCluster]{tasks}, dependent: true,
+		configure: func(s *servers) error {
+			s.opts.Args = s.system.flags(splitAt(latency.Splits(o.Sizes.Regions)))
+			return s.addDelays(o.DelayHelper, o.Sizes.Cloud)
+		},
+		prepare: func(ctx context.Context, s *servers) (*delayedCluster, error) {
+			return &delayedCluster{servers: s, options: &o, victim: -1}, s.awaitScheduler(ctx, unloadedQuiet, placeTimeout)
+		},
+	}
+	return errors.Join(p.run(ctx, &o.Driver), ctx.Err())
 }
 
 func (o *LatencyOptions) sizes(sys System) []int {
@@ -92,55 +104,15 @@ type delayedCluster struct {
 	victim  int // index of the node that is far away or down, or -1
 }
 
-func (o *LatencyOptions) measureCluster(ctx context.Context, sys System, nodes int, r *latency.Report) (err error) {
-	o.note(fmt.Sprintf("starting %s, %s", sys.Name, nodesText(nodes)))
-	args := sys.args(latency.Splits(o.Sizes.Regions), false)
-	srv, err := o.startNew(ctx, sys, nodes, args, func(s *servers) error { return s.addDelays(o.DelayHelper, o.Sizes.Cloud) })
+func (c *delayedCluster) enter(ctx context.Context, condition latency.Condition, r *latency.Report) error {
+	result, err := c.result(ctx, condition)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, srv.stop()) }()
-	c := &delayedCluster{servers: srv, options: o, victim: -1}
-	if err := c.awaitPlacement(ctx); err != nil {
-		return err
-	}
-	for _, condition := range latency.Conditions {
-		if len(o.Stages) > 0 && !slices.Contains(o.Stages, string(condition)) {
-			continue
-		}
-		title := fmt.Sprintf("%s, %s, %s", sys.Name, nodesText(nodes), condition)
-		o.Bar.Title(title)
-		result, err := c.result(ctx, condition)
-		if err != nil {
-			return fmt.Errorf("%s: %w", condition, err)
-		}
-		first := result.Timings[0]
-		o.note(fmt.Sprintf("%s: %s p50 %.1f ms, p99 %.1f ms; %s", title, first.Operation, first.P50, first.P99, result.Leaders))
-		r.Add(result)
-		err = o.keep(r)
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (c *delayedCluster) hasScheduler() bool { return !c.system.isEtcd() && c.system.Name != Single }
-
-// awaitPlacement lets the scheduler of a new cluster put the leaders where it wants them.
-func (c *delayedCluster) awaitPlacement(ctx context.Context) error {
-	if !c.hasScheduler() {
-		return nil
-	}
-	watch := &schedulerWatch{quiet: placedQuiet}
-	deadline := time.Now().Add(placeTimeout)
-	return until(ctx, func() (bool, error) {
-		if time.Now().After(deadline) {
-			c.options.note(fmt.Sprintf("the scheduler is still working after %s; measuring all the same", placeTimeout))
-			return true, nil
-		}
-		return c.pollScheduler(ctx, watch)
-	})
+	first := result.Timings[0]
+	c.note(fmt.Sprintf("%s: %s p50 %.1f ms, p99 %.1f ms; %s", condition, first.Operation, first.P50, first.P99, result.Leaders))
+	r.Add(result)
+	return c.options.keep(r)
 }
 
 func (c *delayedCluster) result(ctx context.Context, condition latency.Condition) (r latency.Result, err error) {
@@ -163,11 +135,11 @@ func (c *delayedCluster) result(ctx context.Context, condition latency.Condition
 	if after.Syncs == before.Syncs || after.Chunks == before.Chunks {
 		return r, errors.New("the servers bypassed the delay of syncs or of peer connections")
 	}
-	leaders, err := c.leaders(ctx)
+	leaders, err := c.unharmed().leadersAmong(ctx, c.state.Nodes)
 	if err != nil {
 		return r, err
 	}
-	r.Leaders = leaders.describe(c.state.Nodes, c.victim)
+	r.Leaders = c.describe(leaders)
 	return r, nil
 }
 
@@ -184,7 +156,7 @@ func (c *delayedCluster) measure(ctx context.Context, condition latency.Conditio
 		if err := c.moveVictimAway(ctx); err != nil {
 			return nil, err
 		}
-		if c.hasScheduler() {
+		if c.system.hasRegions() {
 			warmUp = max(warmUp, sizes.Settle)
 		}
 	case latency.Down:
@@ -197,28 +169,41 @@ func (c *delayedCluster) measure(ctx context.Context, condition latency.Conditio
 }
 
 // unharmed is the nodes other than the victim.
-func (c *delayedCluster) unharmed() bench.Target {
-	t := c.target()
-	if c.victim >= 0 {
-		t.Endpoints = slices.Delete(t.Endpoints, c.victim, c.victim+1)
+func (c *delayedCluster) unharmed() *servers {
+	if c.victim < 0 {
+		return c.servers
 	}
-	return t
+	return c.subset(slices.Delete(slices.Clone(c.state.Nodes), c.victim, c.victim+1)...)
+}
+
+func (c *delayedCluster) describe(l leaders) string {
+	nodes := c.state.Nodes
+	text := nodes[l.main].Name + " leads"
+	if slices.Max(l.regions) > 0 {
+		text = fmt.Sprintf("PD at %s; regions by node %s", nodes[l.main].Name, strings.Trim(fmt.Sprint(l.regions), "[]"))
+	}
+	if c.victim >= 0 {
+		text += "; the fault is at " + nodes[c.victim].Name
+	}
+	return text
 }
 
 func (c *delayedCluster) load() latency.Load {
-	return latency.Load{Target: c.unharmed(), Regions: c.options.Sizes.Regions, Seed: c.options.Seed, Progress: c.options.Bar.Show}
+	return latency.Load{Target: c.unharmed().target(), Regions: c.options.Sizes.Regions, Seed: c.options.Seed, Progress: c.options.Bar.Show}
 }
 
-// chooseVictim keeps an earlier one, so that only one node is ever harmed.
+// chooseVictim takes the follower that leads the most regions. It keeps an earlier victim, so that only one node is
+// ever harmed.
 func (c *delayedCluster) chooseVictim(ctx context.Context) error {
 	if c.victim >= 0 {
 		return nil
 	}
-	leaders, err := c.leaders(ctx)
+	leaders, err := c.unharmed().leadersAmong(ctx, c.state.Nodes)
 	if err != nil {
 		return err
 	}
-	c.victim = leaders.busiestFollower()
+	leaders.regions[leaders.main] = -1
+	c.victim = slices.Index(leaders.regions, slices.Max(leaders.regions))
 	return nil
 }
 

@@ -17,17 +17,12 @@ import (
 // longTTL, in seconds, outlasts a round.
 const longTTL = 3600
 
-func leaseSuite() []stage {
-	stages := []stage{
-		{name: "keepalives", about: "CPU and latency of --rate renewals per second", measure: keepAlives},
-		{name: "leases", about: "memory, latency and restart with --leases leases", once: true, measure: manyLeases},
-		{name: "storm", about: "leases that expire together while clients put", measure: expiryStorm},
-	}
-	for i := range stages {
-		st := &stages[i]
-		st.group, st.life, st.space, st.flags = st.name, fresh, keySpace, evenRegions
-	}
-	return stages
+func leaseSuite() suite {
+	return suite{anySize: true, groups: []group{
+		{life: fresh, stages: []stage{{name: "keepalives", about: "CPU and latency of --rate renewals per second", measure: keepAlives}}},
+		{life: fresh, once: true, stages: []stage{{name: "leases", about: "memory, latency and restart with --leases leases", measure: manyLeases}}},
+		{life: fresh, stages: []stage{{name: "storm", about: "leases that expire together while clients put", measure: expiryStorm}}},
+	}}
 }
 
 // grant creates the leases 1 to s.Leases, optionally with a key each. They expire in the second after due.
@@ -37,7 +32,7 @@ func (s *side) grant(ctx context.Context, due time.Time, withKeys bool) error {
 		return err
 	}
 	defer bench.CloseAll(conns)
-	keys, regions := s.sized("put").Keys, int64(s.Regions)
+	keys, regions := s.load("put").Keys, int64(s.Regions)
 	return bench.Each(ctx, 256, s.Leases, func(ctx context.Context, worker int, n int64) error {
 		if worker == 0 {
 			s.show(bench.Progress{Phase: "granting", Done: float64(n) / float64(s.Leases)})
@@ -62,7 +57,7 @@ func keepAlives(ctx context.Context, s *side) ([]value, error) {
 	if err := s.grant(ctx, time.Now().Add(longTTL*time.Second), true); err != nil {
 		return nil, err
 	}
-	l, o := s.load(one("keepalive")), s.options(s.Clients, s.Duration)
+	l, o := s.load("keepalive"), s.options(s.Clients, s.Duration)
 	l.SharedLeases, l.Keys.Space, l.Keys.Dist.Kind, l.RangeKeys, l.TxnKeys = true, s.Leases, bench.Sequential, 1, 1
 	o.Connections, o.Rate = s.Conns, s.Rate
 	r, err := s.send(ctx, l, o)
@@ -71,12 +66,12 @@ func keepAlives(ctx context.Context, s *side) ([]value, error) {
 	}
 	return append([]value{
 		{name: fmt.Sprintf("keepalives of %s leases", commas(s.Leases)), unit: "/s", value: r.perSecond(), higher: true},
-		{name: "server CPU per 1,000 keepalives", unit: "s", value: r.cpuPer1000(r.count())},
+		{name: "server CPU per 1,000 keepalives", unit: "s", value: r.cpuMicros(r.count()) / 1000},
 	}, percentiles("keepalive", r.Report)...), nil
 }
 
 func manyLeases(ctx context.Context, s *side) ([]value, error) {
-	empty, err := s.usage(ctx)
+	empty, err := s.usage()
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +84,7 @@ func manyLeases(ctx context.Context, s *side) ([]value, error) {
 		return values, err
 	}
 	for _, kind := range []string{"put", "lease-grant"} {
-		l, o := s.sized(kind), s.options(1, 0)
+		l, o := s.load(kind), s.options(1, 0)
 		l.LeaseTTL, o.Count = longTTL, min(1000, s.Leases)
 		r, err := s.send(ctx, l, o)
 		if err != nil {
@@ -97,13 +92,14 @@ func manyLeases(ctx context.Context, s *side) ([]value, error) {
 		}
 		values = append(values, percentiles(kind+", one client", r.Report)...)
 	}
-	idle, err := s.idleUsage(ctx, s.Duration)
-	if err != nil {
+	idle, errIdle := s.idleCost(ctx, s.Duration)
+	full, errFull := s.usage()
+	if err := errors.Join(errIdle, errFull); err != nil {
 		return values, err
 	}
 	values = append(values,
-		value{name: "RSS without leases", unit: "MiB", value: float64(empty.rss) / mib},
-		value{name: "RSS with leases", unit: "MiB", value: float64(idle.rss) / mib},
+		value{name: "RSS without leases", unit: "MiB", value: empty.rss},
+		value{name: "RSS with leases", unit: "MiB", value: full.rss},
 		value{name: "idle CPU", unit: "cores", value: idle.cpu.Seconds() / s.Duration.Seconds()})
 	recovery, err := s.recovery(ctx, "the first TTL", func(ctx context.Context, conns []*clientv3.Client) error {
 		r, err := conns[0].TimeToLive(ctx, clientv3.LeaseID(s.Leases))
@@ -133,7 +129,7 @@ func expiryStorm(ctx context.Context, s *side) ([]value, error) {
 	deletes := conns[0].Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithFilterPut())
 	o := s.options(s.Clients, baseline)
 	o.Connections, o.WarmUp = s.Conns, time.Until(due)-baseline-2*time.Second
-	before, err := s.send(ctx, s.sized("put"), o)
+	before, err := s.send(ctx, s.load("put"), o)
 	if err != nil {
 		return nil, err
 	}

@@ -5,7 +5,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -50,53 +49,43 @@ func TestScaleOptionsAreValidated(t *testing.T) {
 	}
 }
 
-func scaleCluster(t *testing.T, system string, perSecond float64, seconds ...time.Duration) ScaleCluster {
-	for i := range seconds {
-		seconds[i] *= time.Second
+func TestRowResultHasTheCPUOfEachNode(t *testing.T) {
+	m := &scaleMeter{cost: cost{took: 4 * time.Second, nodeCPU: []time.Duration{time.Second, 2 * time.Second, time.Second, time.Second}}}
+	res, err := newRowResult(scaleSample{requests: bench.KindReport{Count: 1000, PerSecond: 300}, failed: 7}, 12, m)
+	if err != nil {
+		t.Fatal(err)
 	}
-	result := func() *ScaleResult {
-		res, err := newScaleResult(bench.KindReport{Count: 1000, PerSecond: perSecond}, 7, seconds)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return res
-	}
-	return ScaleCluster{System: system, Nodes: len(seconds), Put: result(), Get: result(), QuotaPut: result(), QuotaGet: result(), Start: &ScaleStart{}}
-}
-
-func TestScaleEstimateIsOnlyInJSON(t *testing.T) {
-	r := ScaleReport{QuotaSkipped: "turned off", Clusters: []ScaleCluster{scaleCluster(t, Multi, 300, 1, 2, 1, 1), scaleCluster(t, Etcd, 150, 1, 1, 8)}}
+	r := &ScaleReport{QuotaSkipped: "turned off", Table: []ScaleRow{{Load: loadPut, System: Multi, Nodes: 4, Result: res}, tableRow(loadPut, Etcd, 3, 150)}}
 	r.compare()
-	var table, plot strings.Builder
-	if err := render.Text(&table, &r); err != nil || strings.Contains(table.String(), "CPU-second") {
-		t.Fatalf("%v:\n%s", err, &table)
-	}
-	for _, want := range []string{"braid, 4 nodes 300 2.00× 5000 µs 1.60 0 ms 7", "was not measured: turned off"} {
-		if !strings.Contains(strings.Join(strings.Fields(table.String()), " "), want) {
-			t.Errorf("no %q in:\n%s", want, &table)
+	for _, want := range []string{"put braid, 4 nodes 300 - - 0.500 cores 2000 µs", "0 ms 7 2.00×", "put braid, 4 nodes 5000 µs", "was not measured: turned off"} {
+		if text := reportText(t, r); !strings.Contains(text, want) {
+			t.Errorf("no %q in:\n%s", want, text)
 		}
 	}
-	if err := r.Plot(&plot); err != nil || strings.Count(plot.String(), ">150<") < 2 {
-		t.Errorf("%v:\n%s", err, &plot)
-	}
-	if put := r.Clusters[0].Put; put.PerBusiestCPUSecond != 500 || put.Against[Etcd] != 4 {
-		t.Errorf("%+v", put)
+	if _, err := newRowResult(scaleSample{failed: 7}, 12, m); err == nil {
+		t.Error("a load without a successful request has a result")
 	}
 }
 
-func TestScaleOutIsAgainstTheBetterMode(t *testing.T) {
-	r := &ScaleReport{Keys: 1000, QuotaCores: 0.1, Clusters: []ScaleCluster{scaleCluster(t, Multi, 200, 1, 1, 1), scaleCluster(t, Multi, 600, 1, 1, 1, 1, 1, 1, 1, 1, 1),
-		scaleCluster(t, Single, 250, 1, 1, 1), scaleCluster(t, Etcd, 100, 1, 1, 1)}}
+// reportText renders a report with single spaces.
+func reportText(t *testing.T, r *ScaleReport) string {
+	t.Helper()
+	var text strings.Builder
+	if err := render.Text(&text, r); err != nil {
+		t.Fatal(err)
+	}
+	return strings.Join(strings.Fields(text.String()), " ")
+}
+
+func TestOnlyEqualSettingsAreResumed(t *testing.T) {
+	r := &ScaleReport{Keys: 1000, QuotaCores: 0.1, Table: []ScaleRow{tableRow(loadPut, Multi, 3, 200)}, Idle: []ScaleIdle{{System: Multi, Nodes: 3}}}
 	o := ScaleOptions{Driver: Driver{Keep: filepath.Join(t.TempDir(), "scale.json")}}
 	if err := o.save(r); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := r.ScaleOut.String(), "9 nodes serve 2.40× the puts of single-group mode on 3, and 6.00× those of etcd."; got != want {
-		t.Errorf("got %q", got)
-	}
 	same, other := &ScaleReport{Keys: 1000, QuotaCores: 0.1}, &ScaleReport{Keys: 1000, QuotaCores: 0.2}
-	if err := o.resume(t.Context(), same); err != nil || len(same.Clusters) != 4 {
-		t.Errorf("resumed %d clusters: %v", len(same.Clusters), err)
+	if err := o.resume(t.Context(), same); err != nil || len(same.Table) != 1 || len(same.Idle) != 1 {
+		t.Errorf("resumed %+v: %v", same, err)
 	}
 	if err := o.resume(t.Context(), other); err == nil {
 		t.Error("results under another quota were merged")
@@ -106,44 +95,25 @@ func TestScaleOutIsAgainstTheBetterMode(t *testing.T) {
 			t.Errorf("resuming with %d replicas: %v", replicas, err)
 		}
 	}
-	r.Clusters[0].Start = nil
-	if err := o.save(r); err != nil {
-		t.Fatal(err)
-	}
-	if err := o.resume(t.Context(), same); err == nil {
-		t.Error("results with a late quota were merged")
-	}
 }
 
 func TestScaleReportsWhenTheLoadWasSpread(t *testing.T) {
-	nine := scaleCluster(t, Multi, 1000, 1, 1, 1, 1, 1, 1, 1, 1, 1)
-	// One good second is not yet a rate.
-	nine.Start.Puts = slices.Concat([]int64{2000}, slices.Repeat([]int64{200}, 29), slices.Repeat([]int64{1000}, 20))
-	nine.UnknownOutcomes, nine.FailedPuts = 5, 8
-	r := ScaleReport{QuotaCores: 0.1, Clusters: []ScaleCluster{scaleCluster(t, Multi, 200, 1, 1, 1), scaleCluster(t, Single, 250, 1, 1, 1), nine}}
-	if r.compare(); r.ScaleOut.GoalSeconds != 36 {
-		t.Errorf("%+v", *r.ScaleOut)
-	}
-	for _, tc := range []struct {
-		used, placed int
-		want         string
-	}{{4, 0, "9 nodes never: 4 nodes have replicas 8 5"}, {9, 20, "9 nodes 39 s 8 5"}, {9, 44, "9 nodes 44 s"}} {
-		nine.Start.NodesWithReplicas, nine.Start.PlacedSeconds = tc.used, tc.placed
-		nine.Start.judge(9, 1000)
-		var table strings.Builder
-		if err := render.Text(&table, &r); err != nil || !strings.Contains(strings.Join(strings.Fields(table.String()), " "), tc.want) {
-			t.Errorf("no %q (%v) in:\n%s", tc.want, err, &table)
+	for used, want := range map[int]string{4: "9 nodes never: 4 nodes have replicas 8 5", 9: "9 nodes 39 s 8 5"} {
+		nine := tableRow(loadPut, Multi, 9, 1000)
+		nine.FailedPuts, nine.UnknownOutcomes, nine.Settling, nine.Result.Layout = 8, 5, Settling{Seconds: 39, Operators: 4}, &ScaleLayout{VotingNodes: used}
+		if text := reportText(t, &ScaleReport{Table: []ScaleRow{nine}}); !strings.Contains(text, want) {
+			t.Errorf("no %q in:\n%s", want, text)
 		}
 	}
 }
 
 func TestRefusalsHaveAKnownOutcome(t *testing.T) {
-	log := putLog{began: time.Now()}
+	var run scaleRun
 	for _, err := range []error{nil, status.Error(codes.Unknown, rpctypes.ErrTooManyRequests.Error()), rpctypes.ErrNoSpace, rpctypes.ErrTimeout, rpctypes.ErrGRPCLeaderChanged, context.DeadlineExceeded} {
-		log.add(err)
+		run.countFailure(err)
 	}
-	if log.failed != 5 || log.unknown != 3 {
-		t.Errorf("%d failed and %d unknown, want 5 and 3", log.failed, log.unknown)
+	if run.failed.Load() != 5 || run.unknown.Load() != 3 {
+		t.Errorf("%d failed and %d unknown, want 5 and 3", run.failed.Load(), run.unknown.Load())
 	}
 }
 

@@ -62,7 +62,7 @@ type countSample struct {
 }
 
 // sampleCounts scrapes all nodes at once. A node that fails is noted, and has no totals.
-func (s *servers) sampleCounts(ctx context.Context, note func(string)) []countSample {
+func (s *servers) sampleCounts(ctx context.Context) []countSample {
 	samples, errs := make([]countSample, len(s.state.Nodes)), make([]error, len(s.state.Nodes))
 	var wg sync.WaitGroup
 	for i, n := range s.state.Nodes {
@@ -71,15 +71,13 @@ func (s *servers) sampleCounts(ctx context.Context, note func(string)) []countSa
 	wg.Wait()
 	for i, err := range errs {
 		if err != nil && ctx.Err() == nil {
-			note(fmt.Sprintf("failed to read the metrics of %s, so the counts are unknown: %v", s.state.Nodes[i].Name, err))
+			s.note(fmt.Sprintf("failed to read the metrics of %s, so the counts are unknown: %v", s.state.Nodes[i].Name, err))
 		}
 	}
 	return samples
 }
 
 func scrapeCounts(ctx context.Context, url string) (countSample, error) {
-	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
-	defer cancel()
 	wanted := slices.Concat(slices.Collect(maps.Values(countSeries))...)
 	sums, err := scrape(ctx, url, wanted...)
 	if err != nil {
@@ -119,44 +117,29 @@ func countsPerSecond(before, after []countSample) Counts {
 // scaleMeter measures the nodes' work between begin and end. The scrapes lie outside the CPU time.
 type scaleMeter struct {
 	servers *servers
-	note    func(string)
-	before  []countSample
+	counts  []countSample
+	usage   usage
 
-	cpu       []time.Duration // by node
+	cost
 	perSecond Counts
 	byNode    []Counts // per second
 }
 
 func (m *scaleMeter) begin(ctx context.Context) (err error) {
-	m.before = m.servers.sampleCounts(ctx, m.note)
-	m.cpu, err = m.servers.cpuByNode()
+	m.counts = m.servers.sampleCounts(ctx)
+	m.usage, err = m.servers.usage()
 	return err
 }
 
 func (m *scaleMeter) end(ctx context.Context) error {
-	totals, err := m.servers.cpuByNode()
+	u, err := m.servers.usage()
 	if err != nil {
 		return err
 	}
-	for i, total := range totals {
-		m.cpu[i] = total - m.cpu[i]
-	}
-	after := m.servers.sampleCounts(ctx, m.note)
-	m.perSecond, m.byNode = countsPerSecond(m.before, after), nil
+	after := m.servers.sampleCounts(ctx)
+	m.cost, m.perSecond = u.since(m.usage), countsPerSecond(m.counts, after)
 	for i := range after {
-		m.byNode = append(m.byNode, countsPerSecond(m.before[i:i+1], after[i:i+1]))
+		m.byNode = append(m.byNode, countsPerSecond(m.counts[i:i+1], after[i:i+1]))
 	}
 	return nil
-}
-
-func (s *servers) cpuByNode() ([]time.Duration, error) {
-	var totals []time.Duration
-	for _, n := range s.state.Nodes {
-		total, err := processCPU(n.Process.PID)
-		if err != nil {
-			return nil, fmt.Errorf("failed to read the CPU time of %s: %w", n.Name, err)
-		}
-		totals = append(totals, total)
-	}
-	return totals, nil
 }

@@ -5,13 +5,11 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"braid/cmd/internal/rpc/adminpb"
-	"braid/cmd/internal/tools/bench/render"
 	"braid/cmd/internal/tools/cluster"
 )
 
@@ -30,7 +28,8 @@ func TestMissingMetricsAreUnknown(t *testing.T) {
 		s.state.Nodes = append(s.state.Nodes, cluster.Node{Client: node.URL})
 	}
 	var notes []string
-	samples := s.sampleCounts(t.Context(), func(line string) { notes = append(notes, line) })
+	s.note = func(line string) { notes = append(notes, line) }
+	samples := s.sampleCounts(t.Context())
 	for i, want := range []Counts{{countSyncs: 7, countMessages: 3, countFrames: 1, countConnections: 0}, {countSyncs: 7}, {}} {
 		if !maps.Equal(samples[i].totals, want) {
 			t.Errorf("node %d: got %v, want %v", i, samples[i].totals, want)
@@ -61,41 +60,24 @@ func TestLayoutCountsEachPeerOnce(t *testing.T) {
 		return &adminpb.Region{Peers: []*adminpb.Peer{{Store: a}, {Store: b}, {Store: c}}}
 	}
 	// Store 3 has four peers, and the others two.
-	if got := layoutOf([]*adminpb.Region{on(1, 2, 3), on(3, 2, 1), on(3, 4, 5)}); *got != (ScaleLayout{Regions: 3, PeersPerNode: 2.4}) {
+	if got := layoutOf([]*adminpb.Region{on(1, 2, 3), on(3, 2, 1), on(3, 4, 5)}); *got != (ScaleLayout{Regions: 3, VotingNodes: 5, PeersPerNode: 2.4}) {
 		t.Errorf("got %+v", *got)
 	}
 }
 
 func TestScaleReportHasOnlyItsLoads(t *testing.T) {
-	c := scaleCluster(t, Multi, 100, 1, 1, 1)
-	c.Get, c.QuotaGet = nil, nil
-	c.QuotaPut.CountsPerRequest = Counts{countMessages: 0.25, countConnections: 0}
-	idle := &ScaleIdle{Cores: 0.002, PerSecond: Counts{countMessages: 40}}
+	put := tableRow(loadPut, Multi, 3, 100)
+	put.Result.CountsPerRequest = Counts{countMessages: 0.25, countConnections: 0}
+	idle := ScaleIdle{System: Multi, Nodes: 21, Cores: 0.002, PerSecond: Counts{countMessages: 40}}
 	for _, tc := range []struct {
-		loads        ScaleLoads
-		cluster      ScaleCluster
+		report       ScaleReport
 		want, absent string
 	}{
-		{ScaleLoads{"put"}, c, "braid, 3 nodes 0.250 unknown unknown 0 unknown", "get"},
-		{ScaleLoads{"idle"}, ScaleCluster{System: Multi, Nodes: 21, Idle: idle}, "braid, 21 nodes 2.0 ms 40.0 unknown", "put"},
+		{ScaleReport{Loads: ScaleLoads{loadPut}, Table: []ScaleRow{put}}, "0.250 unknown unknown 0 unknown", "gets"},
+		{ScaleReport{Loads: ScaleLoads{loadIdle}, Idle: []ScaleIdle{idle}}, "braid, 21 nodes 2.0 ms 40.0 unknown", "put"},
 	} {
-		r := &ScaleReport{Keys: 1000, QuotaCores: 0.1, Loads: tc.loads, Clusters: []ScaleCluster{tc.cluster}}
-		o := ScaleOptions{Driver: Driver{Keep: filepath.Join(t.TempDir(), "scale.json")}}
-		var table strings.Builder
-		if err := render.Text(&table, r); err != nil {
-			t.Fatal(err)
-		}
-		if text := strings.Join(strings.Fields(table.String()), " "); !strings.Contains(text, tc.want) || strings.Contains(text, tc.absent) {
-			t.Errorf("want %q and no %q in:\n%s", tc.want, tc.absent, &table)
-		}
-		if err := o.save(r); err != nil {
-			t.Fatal(err)
-		}
-		if err := o.resume(t.Context(), &ScaleReport{Keys: 1000, QuotaCores: 0.1, Loads: tc.loads}); err != nil {
-			t.Errorf("%v: %v", tc.loads, err)
-		}
-		if err := o.resume(t.Context(), &ScaleReport{Keys: 1000, QuotaCores: 0.1}); err == nil {
-			t.Errorf("%v were merged with other loads", tc.loads)
+		if text := reportText(t, &tc.report); !strings.Contains(text, tc.want) || strings.Contains(text, tc.absent) {
+			t.Errorf("want %q and no %q in:\n%s", tc.want, tc.absent, text)
 		}
 	}
 }

@@ -16,7 +16,7 @@ const (
 	durationMin = 100 * time.Millisecond
 )
 
-// Sizes are the parameters of all suites but readme.
+// Sizes are the parameters of the suites.
 type Sizes struct {
 	Keys, Leases     int64
 	ValueSize        int
@@ -46,7 +46,7 @@ type KubeSizes struct {
 // DefaultSizes are those of the flags.
 func DefaultSizes() Sizes {
 	return Sizes{
-		Keys: 1_000_000, Leases: 10_000, ValueSize: 1024, Regions: Regions, Clients: 256, Conns: 16, Rate: 10_000, GiB: 30,
+		Keys: 1_000_000, Leases: 10_000, ValueSize: 1024, Regions: 8, Clients: 256, Conns: 16, Rate: 10_000, GiB: 30,
 		Duration: 10 * time.Second, Settle: 20 * time.Second,
 		Objects: 10_000_000, ValuesGB: 32, FixedNodes: 4000,
 		Trials: KubeTrials{Cycles: 1, Speed: 5, Overtime: 3 * time.Minute},
@@ -96,13 +96,8 @@ func (k KubeSizes) options(profile bench.KubeProfile) bench.KubeOptions {
 	return o
 }
 
-func keySpace(p params) int64 { return p.Keys }
-
-// splitAt returns the flags of a multi-group cluster with these region boundaries.
-func splitAt(keys []string) []string { return System{Name: Multi}.args(keys, false) }
-
-// evenRegions divides the key space into regions that do not split by size.
-func evenRegions(p params) []string {
-	keys := bench.Keys{Size: 16, Space: p.Keys}
-	return append(splitAt(keys.Splits(p.Regions)), "--region-split-bytes=0")
+// evenRegions divides a key space into regions that do not split by size.
+func evenRegions(space int64, regions int) []string {
+	keys := bench.Keys{Size: 16, Space: space}
+	return append(splitAt(keys.Splits(regions)), "--region-split-bytes=0")
 }

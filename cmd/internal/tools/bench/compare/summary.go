@@ -5,16 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"slices"
-	"strconv"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"braid/cmd/internal/rpc/adminpb"
-	"braid/cmd/internal/server/admin"
 	"braid/cmd/internal/tools/bench"
 )
 
@@ -36,7 +32,7 @@ const (
 
 var sectionOrder = []string{sectionRealistic, sectionKubernetes, sectionUncached, sectionCached, sectionCloud, sectionLatency, sectionCost}
 
-func summarySuite() []stage {
+func summarySuite() suite {
 	// Reads follow the writes, so that they do not see a freshly loaded store. Light loads follow a restart, so that
 	// the background work of heavy writes does not delay them.
 	stages := []stage{
@@ -45,23 +41,20 @@ func summarySuite() []stage {
 		{name: "disk", about: "bytes that the stages puts and txn wrote to the device", passive: true, measure: deviceBytes},
 		{name: "gets", about: "linearizable gets of 1,000 clients, of all keys and of a cached few, and of 16 clients", measure: summaryGets},
 		{name: "list", about: "paged lists", measure: pagedLists},
-		{name: "count", about: "counts of new ranges during writes, and one repeated count", measure: summaryCounts},
+		{name: "count", about: "counts of new ranges during writes, and one repeated count", measure: inOrder(newCounts, repeatedCount("no writes"))},
 		{name: "memory", about: "memory and regions after the stages above", passive: true, measure: footprint},
-		{name: "start", about: "bulk load, and restart after kill -9", restarted: true, measure: startTimes},
+		{name: "start", about: "bulk load, and restart after kill -9", restarted: true, measure: inOrder(restartTime, loadRate)},
 		{name: "first-gets", about: "linearizable gets of 1,000 clients, of all keys, without a warm-up", restarted: true, measure: firstGets},
 		{name: "latency", about: "puts and gets of one client, at each node, and puts of 16", restarted: true, measure: loneClient},
 		{name: "watch", about: "watch latency at 1,000 puts/s", restarted: true, measure: watchLatency},
 		{name: "first-count", about: "counts of keys that no count or list has covered, during writes", restarted: true, measure: firstCounts},
 	}
-	for i := range stages {
-		st := &stages[i]
-		st.group, st.life, st.space, st.flags, st.prepare = "store", alternating, keySpace, evenRegions, bulkLoad
-	}
-	kubernetes := []stage{
-		kubernetesStage("kubernetes-realistic", bench.RealisticProfile, fresh, largestRealisticCluster),
-		kubernetesStage("kubernetes", bench.ChurnProfile, resumed, largestChurnCluster),
-	}
-	return slices.Concat(kubernetes, stages, cloudStages())
+	return suite{data: params.summaryData, groups: []group{
+		kubernetesGroup("kubernetes-realistic", bench.RealisticProfile, largestRealisticCluster),
+		kubernetesGroup("kubernetes", bench.ChurnProfile, largestChurnCluster),
+		{prepare: bulkLoad, stages: stages},
+		cloudGroup(),
+	}}
 }
 
 // summaryData describes the sizes. The picture shows the first line.
@@ -82,42 +75,13 @@ func (p params) summaryData() string {
 	return text + "\n" + p.Trials.String()
 }
 
-func commas(n int64) string {
-	if n < 1000 {
-		return strconv.FormatInt(n, 10)
-	}
-	return fmt.Sprintf("%s,%03d", commas(n/1000), n%1000)
-}
-
-// sized is a load of one kind over all keys, with the configured value size.
-func (s *side) sized(kind string) bench.Load {
-	l := s.load(one(kind))
-	l.ValueSize = s.ValueSize
-	return l
-}
+func commas(n int64) string { return humanize.Comma(n) }
 
 // cached is a load of few enough keys, from all regions, that a warm-up brings them into every cache.
 func (s *side) cached(kind string) bench.Load {
-	l := s.sized(kind)
+	l := s.load(kind)
 	l.Keys.Space, l.Keys.Step = keysMin, s.space/keysMin
 	return l
-}
-
-// options spread clients evenly over the nodes, about ten to a connection.
-func (s *side) options(clients int, d time.Duration) bench.Options {
-	return bench.Options{Clients: clients, Connections: max(clients/10/s.nodes, 1) * s.nodes, WarmUp: d / 3, Duration: d, Timeout: 10 * time.Second, Seed: rand.Uint64()}
-}
-
-func (s *side) send(ctx context.Context, l bench.Load, o bench.Options) (*result, error) {
-	return s.sendTo(ctx, s.target(), l, o)
-}
-
-func (s *side) sendTo(ctx context.Context, target bench.Target, l bench.Load, o bench.Options) (*result, error) {
-	r, err := s.observe(ctx, s.processUsage, func(ob bench.Observer) (*bench.Report, error) { return bench.Run(ctx, target, l, o, ob) })
-	if err == nil && r.Failed() > 0 {
-		s.note(fmt.Sprintf("%s: errors: %v", l.Name, r.Errors))
-	}
-	return r, err
 }
 
 // throughput is a row of successful requests per second. A row with a goal is in the picture.
@@ -131,14 +95,23 @@ func (r *result) saturated(request, name string, goal float64) []value {
 	return []value{
 		r.throughput(sectionUncached, name, goal),
 		{section: sectionLatency, name: fmt.Sprintf("%s p99, %s clients", request, commas(int64(r.Clients))), unit: "ms", value: r.Kinds[0].Latency.P99, reads: r.reads},
-		{section: sectionCost, name: "server CPU per " + request, unit: "µs", value: 1000 * r.cpuPer1000(r.count()), reads: r.reads},
+		r.cpuPer(request, r.count()),
 	}
+}
+
+// cpuPer is a row of the servers' CPU time for each of n.
+func (r *result) cpuPer(what string, n int64) value {
+	return value{section: sectionCost, name: "server CPU per " + what, unit: "µs", value: r.cpuMicros(n), reads: r.reads}
+}
+
+func fill(ctx context.Context, s *side) error {
+	return bench.Fill(ctx, s.target(), s.load("put"), s.show)
 }
 
 func bulkLoad(ctx context.Context, s *side) error {
 	v := value{section: sectionUncached, name: "keys loaded in bulk (one run)", unit: "/s", higher: true}
 	began, before, reported := time.Now(), s.readCounter(), 0.0
-	if err := bench.Fill(ctx, s.target(), s.sized("put"), func(p bench.Progress) {
+	if err := bench.Fill(ctx, s.target(), s.load("put"), func(p bench.Progress) {
 		s.show(p)
 		if v.failed += p.Failed; p.Done >= reported+0.25 {
 			reported += 0.25
@@ -151,7 +124,7 @@ func bulkLoad(ctx context.Context, s *side) error {
 	// etcd replays up to 10,000 entries at a restart and keeps them in memory. They should not be bulk transactions.
 	o := s.options(500, 0)
 	o.Count = min(12_000, s.space/10)
-	r, err := s.send(ctx, s.sized("put"), o)
+	r, err := s.send(ctx, s.load("put"), o)
 	if err != nil {
 		return err
 	}
@@ -160,23 +133,28 @@ func bulkLoad(ctx context.Context, s *side) error {
 	return s.settle(ctx, longSettle*s.Settle)
 }
 
-func startTimes(_ context.Context, s *side) ([]value, error) {
-	values := append([]value{{section: sectionCost, name: "restart of all nodes after kill -9", unit: "s", value: s.turn.restart.Seconds(), reads: s.turn.restartReads}}, s.loaded...)
+func restartTime(_ context.Context, s *side) ([]value, error) {
+	return []value{{section: sectionCost, name: "restart of all nodes after kill -9", unit: "s", value: s.turn.restart.Seconds(), reads: s.turn.restartReads}}, nil
+}
+
+// loadRate reports the bulk load, in the first round only.
+func loadRate(_ context.Context, s *side) ([]value, error) {
+	values := s.loaded
 	s.loaded = nil
 	return values, nil
 }
 
 func loneClient(ctx context.Context, s *side) ([]value, error) {
-	get, err := s.atEachNode(ctx, s.job(s.sized("get"), 1, 0.001), sectionUncached, "linearizable gets, one client")
+	get, err := s.atEachNode(ctx, s.job(s.load("get"), 1, 0.001), sectionUncached, "linearizable gets, one client")
 	if err != nil {
 		return nil, err
 	}
-	put, err := s.atEachNode(ctx, s.job(s.sized("put"), 1, 0.001), sectionUncached, "puts, one client")
+	put, err := s.atEachNode(ctx, s.job(s.load("put"), 1, 0.001), sectionUncached, "puts, one client")
 	if err != nil {
 		return nil, err
 	}
 	put.goal, put.headline = 1, true
-	few, err := s.complete(ctx, s.job(s.sized("put"), 16, 0.02))
+	few, err := s.complete(ctx, s.job(s.load("put"), 16, 0.02))
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +162,7 @@ func loneClient(ctx context.Context, s *side) ([]value, error) {
 }
 
 func watchLatency(ctx context.Context, s *side) ([]value, error) {
-	l, o := s.sized("put"), s.options(100, s.Duration/2)
+	l, o := s.load("put"), s.options(100, s.Duration/2)
 	l.Watchers, l.WatchParts, o.Rate, o.Clients = 100, 100, backgroundRate, backgroundRate
 	r, err := s.send(ctx, l, o)
 	if err != nil {
@@ -207,7 +185,8 @@ func (s *side) write(ctx context.Context, j job, keysPerRequest int) (r *result,
 		return nil, err
 	}
 	if err := s.countDeviceBytes(func() error {
-		if r, err = s.complete(ctx, j); err != nil {
+		r, err = s.complete(ctx, j)
+		if err != nil {
 			return err
 		}
 		return s.settle(ctx, longSettle*s.Settle)
@@ -222,21 +201,6 @@ func (s *side) write(ctx context.Context, j job, keysPerRequest int) (r *result,
 	return r, nil
 }
 
-func (s *side) revision(ctx context.Context) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, goneTimeout)
-	defer cancel()
-	conns, err := s.dial(ctx, 1)
-	if err != nil {
-		return 0, err
-	}
-	defer bench.CloseAll(conns)
-	resp, err := conns[0].Get(ctx, "\x00")
-	if err != nil {
-		return 0, err
-	}
-	return resp.Header.Revision, nil
-}
-
 func summaryPuts(ctx context.Context, s *side) ([]value, error) {
 	j := s.job(s.cached("put"), 1000, 0.04)
 	j.warmUp = j.requests / 2 // a load after idle time grows heaps and stacks
@@ -244,13 +208,13 @@ func summaryPuts(ctx context.Context, s *side) ([]value, error) {
 	if err != nil {
 		return nil, err
 	}
-	j = s.job(s.sized("put"), 1000, 0.2)
+	j = s.job(s.load("put"), 1000, 0.2)
 	j.warmUp = 0
 	all, err := s.write(ctx, j, 1)
 	if err != nil {
 		return nil, err
 	}
-	memory, err := s.meanMemory("memory per node after the puts", anonymousMemory)
+	memory, err := s.anonymousMemory("memory per node after the puts")
 	if err != nil {
 		return nil, err
 	}
@@ -259,7 +223,7 @@ func summaryPuts(ctx context.Context, s *side) ([]value, error) {
 
 // crossRegion is a load of transactions over several regions.
 func (s *side) crossRegion() bench.Load {
-	l := s.sized("txn")
+	l := s.load("txn")
 	l.TxnKeys, l.TxnParts = 10, 5
 	return l
 }
@@ -295,17 +259,17 @@ func summaryGets(ctx context.Context, s *side) ([]value, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := s.job(s.sized("get"), 1000, 0.1)
+	j := s.job(s.load("get"), 1000, 0.1)
 	j.warmUp = j.requests // refills a block cache, from which LSM compaction drops what it rewrites
 	all, err := s.complete(ctx, j)
 	if err != nil {
 		return nil, err
 	}
-	memory, err := s.meanMemory("memory per node after the gets", anonymousMemory)
+	memory, err := s.anonymousMemory("memory per node after the gets")
 	if err != nil {
 		return nil, err
 	}
-	light, err := s.complete(ctx, s.job(s.sized("get"), 16, 0.015))
+	light, err := s.complete(ctx, s.job(s.load("get"), 16, 0.015))
 	if err != nil {
 		return nil, err
 	}
@@ -315,7 +279,7 @@ func summaryGets(ctx context.Context, s *side) ([]value, error) {
 
 // firstGets meets the empty caches of a restart.
 func firstGets(ctx context.Context, s *side) ([]value, error) {
-	j := s.job(s.sized("get"), 1000, 0.1)
+	j := s.job(s.load("get"), 1000, 0.1)
 	j.warmUp = 0
 	r, err := s.complete(ctx, j)
 	if err != nil {
@@ -324,14 +288,19 @@ func firstGets(ctx context.Context, s *side) ([]value, error) {
 	return r.saturated("first get", "first linearizable gets after a restart, 1,000 clients", 1), nil
 }
 
-func pagedLists(ctx context.Context, s *side) ([]value, error) {
-	l := s.sized("list")
-	l.RangeKeys = min(10_000, s.space/10)
-	r, err := s.complete(ctx, s.job(l, 4, 0.0001))
-	if err != nil {
-		return nil, err
+var pagedLists = ranges("list", "lists of %s keys in pages of 500", 2)
+
+// ranges reads 10,000 keys at a time with a kind of request. name has a verb for that number.
+func ranges(kind, name string, goal float64) measurement {
+	return func(ctx context.Context, s *side) ([]value, error) {
+		l := s.load(kind)
+		l.RangeKeys, l.Page = min(10_000, s.space/10), 500
+		r, err := s.complete(ctx, s.job(l, 4, 0.0001))
+		if err != nil {
+			return nil, err
+		}
+		return []value{r.throughput(sectionUncached, fmt.Sprintf(name, commas(l.RangeKeys))+", 4 clients", goal)}, nil
 	}
-	return []value{r.throughput(sectionUncached, fmt.Sprintf("lists of %s keys in pages of %d, 4 clients", commas(l.RangeKeys), l.Page), 2)}, nil
 }
 
 // firstCounts misses Braid's key count cache, which is empty after the restart. Each node counts other keys, once.
@@ -341,7 +310,7 @@ func firstCounts(ctx context.Context, s *side) ([]value, error) {
 		return nil, err
 	}
 	defer bench.CloseAll(conns)
-	keys, size := s.sized("count").Keys, s.space/5
+	keys, size := s.load("count").Keys, s.space/5
 	var took time.Duration
 	writes, err := s.duringPuts(ctx, s.backgroundPuts(s.Duration/6), func() error {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
@@ -367,9 +336,9 @@ func firstCounts(ctx context.Context, s *side) ([]value, error) {
 		value: float64(len(conns)) / took.Seconds(), higher: true, goal: 1, headline: true, failed: writes.Failed()}}, nil
 }
 
-// summaryCounts draws new bounds for each count, but earlier counts have covered most keys between them.
-func summaryCounts(ctx context.Context, s *side) (values []value, err error) {
-	l := s.sized("count")
+// newCounts draws new bounds for each count, but earlier counts have covered most keys between them.
+func newCounts(ctx context.Context, s *side) (values []value, err error) {
+	l := s.load("count")
 	writes, err := s.duringPuts(ctx, s.backgroundPuts(0), func() error {
 		for _, c := range []struct {
 			keys int64
@@ -387,13 +356,20 @@ func summaryCounts(ctx context.Context, s *side) (values []value, err error) {
 	if err != nil {
 		return nil, err
 	}
-	values = append(values, value{section: sectionLatency, name: "put p99 at 1,000 puts/s during counts", unit: "ms", value: writes.Kind("put").Latency.P99, failed: writes.Failed()})
-	l.RangeKeys = s.space
-	r, err := s.send(ctx, l, s.options(s.nodes, s.Duration/2))
-	if err != nil {
-		return values, err
+	return append(values, value{section: sectionLatency, name: "put p99 at 1,000 puts/s during counts", unit: "ms", value: writes.Kind("put").Latency.P99, failed: writes.Failed()}), nil
+}
+
+// repeatedCount counts all keys again and again. detail ends the name of its row.
+func repeatedCount(detail string) measurement {
+	return func(ctx context.Context, s *side) ([]value, error) {
+		l := s.load("count")
+		l.RangeKeys = s.space
+		r, err := s.send(ctx, l, s.options(s.nodes, s.Duration/2))
+		if err != nil {
+			return nil, err
+		}
+		return []value{r.throughput(sectionCached, fmt.Sprintf("the same count of %s keys, %s", commas(s.space), detail), 0)}, nil
 	}
-	return append(values, r.throughput(sectionCached, fmt.Sprintf("the same count of %s keys, no writes", commas(s.space)), 0)), nil
 }
 
 func (s *side) backgroundPuts(warmUp time.Duration) bench.Options {
@@ -409,52 +385,36 @@ func (s *side) duringPuts(ctx context.Context, o bench.Options, work func() erro
 	defer stop()
 	o.Duration = 24 * time.Hour
 	var worker errgroup.Group
-	rep, err := bench.Run(ctx, s.target(), s.sized("put"), o, bench.Observer{Begin: func() error {
+	rep, err := bench.Run(ctx, s.target(), s.load("put"), o, bench.Observer{Begin: func() error {
 		worker.Go(func() error { defer stop(); return work() })
 		return nil
 	}})
 	return rep, errors.Join(err, worker.Wait())
 }
 
-// anonymousMemory is the field of /proc/PID/status that leaves out file pages.
-const anonymousMemory = "RssAnon"
-
-// meanMemory is a row with the nodes' mean of a field of /proc/PID/status.
-func (s *side) meanMemory(name, field string) (value, error) {
-	v := value{section: sectionCost, name: name, unit: "MiB"}
-	for _, n := range s.state.Nodes {
-		bytes, err := processMemory(n.Process.PID, field)
-		if err != nil {
-			return value{}, err
-		}
-		v.value += float64(bytes) / mib / float64(s.nodes)
-	}
-	return v, nil
+// anonymousMemory is a row with the nodes' mean memory, without file pages.
+func (s *side) anonymousMemory(name string) (value, error) {
+	u, err := s.usage()
+	return value{section: sectionCost, name: name, unit: "MiB", value: u.anonymous / float64(s.nodes)}, err
 }
 
 // footprint reports anonymous memory first: etcd's RSS includes its mapped database, while Braid's
 // excludes the page cache that it reads through.
 func footprint(ctx context.Context, s *side) ([]value, error) {
-	anonymous, errAnonymous := s.meanMemory("memory per node, without file pages", anonymousMemory)
-	peak, errPeak := s.meanMemory("peak RSS per node, with mapped files", "VmHWM")
-	if err := errors.Join(errAnonymous, errPeak); err != nil {
+	u, err := s.usage()
+	if err != nil {
 		return nil, err
 	}
-	anonymous.headline = true
-	values := []value{anonymous, peak}
+	values := []value{
+		{section: sectionCost, name: "memory per node, without file pages", unit: "MiB", value: u.anonymous / float64(s.nodes), headline: true},
+		{section: sectionCost, name: "peak RSS per node, with mapped files", unit: "MiB", value: u.peakRSS / float64(s.nodes)},
+	}
 	if s.system.Name != Multi {
 		return values, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, goneTimeout)
-	defer cancel()
-	conns, err := s.dial(ctx, 1)
+	regions, err := s.regions(ctx)
 	if err != nil {
 		return values, err
 	}
-	defer bench.CloseAll(conns)
-	regions := value{section: sectionCost, name: "regions at the end of a round", unit: unitCount}
-	if err := admin.EachRegion(ctx, adminpb.NewAdminClient(conns[0].ActiveConnection()), false, func(*adminpb.Region) error { regions.value++; return nil }); err != nil {
-		return values, err
-	}
-	return append(values, regions), nil
+	return append(values, value{section: sectionCost, name: "regions at the end of a round", unit: unitCount, value: float64(len(regions))}), nil
 }

@@ -8,6 +8,9 @@ import (
 	"braid/cmd/internal/tools/bench"
 )
 
+// significantReads is in bytes per second. That is some hundreds of waits for the device.
+const significantReads = 2 * mib
+
 // Table is what a comparison found.
 type Table struct {
 	Machine string   `json:"machine"`
@@ -114,16 +117,29 @@ func (t *Table) add(nodes int, stage, system string, v value) {
 	}
 }
 
-// sort puts rows into the order of the suite; rows of a stage stay as they are.
-func (t *Table) sort(suite []stage) {
-	place := func(r *Row) int {
-		return slices.IndexFunc(suite, func(s stage) bool { return s.name == r.Stage })
+// addReads records the reads of a system's last value.
+func (r *Row) addReads(system string, reads deviceReads) {
+	if reads.took == 0 {
+		return
 	}
+	if r.DeviceReadBytes == nil {
+		r.DeviceReadBytes = map[string][]*int64{}
+	}
+	earlier := make([]*int64, len(r.Values[system])-1)
+	copy(earlier, r.DeviceReadBytes[system])
+	r.DeviceReadBytes[system] = append(earlier, &reads.bytes)
+	if float64(reads.bytes) >= significantReads*max(reads.took.Seconds(), 1) && !slices.Contains(r.ReadFromDevice, system) {
+		r.ReadFromDevice = append(r.ReadFromDevice, system)
+	}
+}
+
+// sort puts rows into the order of the suite; rows of a stage stay as they are.
+func (t *Table) sort(stages []string) {
 	slices.SortStableFunc(t.Rows, func(a, b *Row) int {
 		if a.Nodes != b.Nodes {
 			return b.Nodes - a.Nodes
 		}
-		return place(a) - place(b)
+		return slices.Index(stages, a.Stage) - slices.Index(stages, b.Stage)
 	})
 }
 

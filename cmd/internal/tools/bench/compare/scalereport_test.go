@@ -11,7 +11,7 @@ import (
 )
 
 func tableRow(load, system string, nodes int, perSecond float64) ScaleRow {
-	return ScaleRow{Load: load, System: system, Nodes: nodes, Result: &RowResult{ScaleResult: ScaleResult{PerSecond: perSecond, PerBusiestCPUSecond: 1000}}}
+	return ScaleRow{Load: load, System: system, Nodes: nodes, Result: &RowResult{PerSecond: perSecond, PerBusiestCPUSecond: 1000}}
 }
 
 func TestTableComparesWithTheBetterModeAndTheReference(t *testing.T) {
@@ -57,9 +57,9 @@ func TestRowHasTheMedianSampleAndTheRange(t *testing.T) {
 func TestRowCountsTheFailuresOfAllSamples(t *testing.T) {
 	var row ScaleRow
 	row.setSamples([]*RowResult{
-		{ScaleResult: ScaleResult{PerSecond: 90, Failed: 19}},
-		{ScaleResult: ScaleResult{PerSecond: 150, Failed: 1}},
-		{ScaleResult: ScaleResult{PerSecond: 230}},
+		{PerSecond: 90, Failed: 19},
+		{PerSecond: 150, Failed: 1},
+		{PerSecond: 230},
 	})
 	if row.Result.Failed != 20 {
 		t.Errorf("%d requests failed, want 20", row.Result.Failed)
@@ -82,16 +82,13 @@ func TestPlotShowsTheChosenLoads(t *testing.T) {
 
 func TestMethodCountsTheSamples(t *testing.T) {
 	table := []ScaleRow{tableRow("list", Multi, 9, 437)}
-	clusters := []ScaleCluster{{System: Multi, Nodes: 9}}
 	for _, tc := range []struct {
 		report ScaleReport
 		want   string
 	}{
 		{ScaleReport{Loads: ScaleLoads{"list"}, Samples: 1, Table: table}, "; one run of"},
 		{ScaleReport{Loads: ScaleLoads{"list"}, Samples: 3, Table: table}, "; medians of 3 samples of"},
-		{ScaleReport{Loads: ScaleLoads{loadPut}, Samples: 3, Clusters: clusters}, "; one run of"},
-		{ScaleReport{Loads: ScaleLoads{loadPut, "list"}, Samples: 3, Table: table, Clusters: clusters}, "; medians of 3 samples where"},
-		{ScaleReport{Loads: ScaleLoads{loadIdle, "list"}, Samples: 3, Table: table, Clusters: clusters}, "; medians of 3 samples where"},
+		{ScaleReport{Loads: ScaleLoads{loadPut, "list"}, Samples: 3, Table: table}, "; medians of 3 samples of"},
 	} {
 		if got := strings.Join(tc.report.method(), " "); !strings.Contains(got, tc.want) {
 			t.Errorf("%v: got %q, want %q in it", tc.report.Loads, got, tc.want)
@@ -101,7 +98,7 @@ func TestMethodCountsTheSamples(t *testing.T) {
 
 func TestKeptRowsAreNotMeasuredAgain(t *testing.T) {
 	kept := &ScaleReport{Keys: 1000, Loads: ScaleLoads{loadTable}, Table: []ScaleRow{tableRow("list", Multi, 3, 10)}}
-	o := ScaleOptions{Loads: ScaleLoads{"list"}, Driver: Driver{Keep: filepath.Join(t.TempDir(), "scale.json"), Nodes: []int{3}, Dir: t.TempDir(), Bar: bench.NewBar(io.Discard)}}
+	o := ScaleOptions{Loads: ScaleLoads{"list"}, Samples: 1, Driver: Driver{Keep: filepath.Join(t.TempDir(), "scale.json"), Nodes: []int{3}, Dir: t.TempDir(), Bar: bench.NewBar(io.Discard)}}
 	if err := o.save(kept); err != nil {
 		t.Fatal(err)
 	}
@@ -113,11 +110,11 @@ func TestKeptRowsAreNotMeasuredAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.Systems = []System{{Name: Multi, Binary: filepath.Join(o.Dir, "missing")}}
-	if err := o.runTable(t.Context(), nil, r); err != nil || len(r.Table) != 1 {
+	if err := o.measure(t.Context(), nil, r); err != nil || len(r.Table) != 1 {
 		t.Errorf("%d rows: %v", len(r.Table), err)
 	}
 	o.Loads = ScaleLoads{"list", "lease-revoke"}
-	if err := o.runTable(t.Context(), nil, r); err == nil {
+	if err := o.measure(t.Context(), nil, r); err == nil {
 		t.Error("a cluster that cannot start did not fail the table")
 	}
 }

@@ -1,7 +1,6 @@
 package compare
 
 import (
-	"context"
 	"encoding/json"
 	"os"
 	"strings"
@@ -12,22 +11,28 @@ import (
 	"braid/cmd/internal/tools/cluster"
 )
 
-func TestSystemsTakeTurnsAtEachStageAndRestartLast(t *testing.T) {
-	r := &turns{Options: &Options{Rounds: 2}}
-	for _, st := range suites[Summary] {
-		if st.name == "puts" || st.name == "gets" || st.name == "start" {
-			r.stages = append(r.stages, st)
+func TestUsageOfAProcess(t *testing.T) {
+	s := &servers{state: &cluster.State{Nodes: make([]cluster.Node, 1)}}
+	s.state.Nodes[0].Process.PID = os.Getpid()
+	used, err := s.costOf(func() error {
+		for began, _ := processCPU(os.Getpid()); ; {
+			if now, err := processCPU(os.Getpid()); err != nil || now-began >= 30*time.Millisecond {
+				return err
+			}
 		}
-	}
-	var got []string
-	r.runRounds(t.Context(), []System{{Name: "a"}, {Name: "b"}}, func(_ context.Context, sys System, stages []stage, _ int) error {
-		for _, st := range stages {
-			got = append(got, st.name+":"+sys.Name)
-		}
-		return nil
 	})
-	if want := "puts:a puts:b gets:a gets:b puts:b puts:a gets:b gets:a start:a start:b start:b start:a"; strings.Join(got, " ") != want {
-		t.Errorf("got %v, want %s", got, want)
+	if err != nil || used.cpu < 30*time.Millisecond || used.nodeCPU[0] != used.cpu || used.generatorCPU <= 0 {
+		t.Errorf("%+v, %v", used, err)
+	}
+	if u, err := s.usage(); err != nil || u.anonymous < 1 || u.rss < u.anonymous || u.peakRSS < 1 || u.machineSeconds <= u.stolenSeconds {
+		t.Errorf("%+v, %v", u, err)
+	}
+	s.state.Nodes[0].Process.PID = -1
+	if _, err := s.usage(); err == nil {
+		t.Error("a missing process was inspected")
+	}
+	if _, err := deviceWritten("/proc"); err == nil {
+		t.Error("/proc is on a block device")
 	}
 }
 
