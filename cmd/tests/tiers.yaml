@@ -41,6 +41,13 @@ ci:
   - name: test
     run: make test
     limit: 45m
+  # With empty caches, building these would use up the time of the tests that need them. The older release is the one
+  # that a rolling upgrade refuses.
+  - name: programs
+    run: |
+      go -C cmd/tests run ./etcdbin/build
+      go -C cmd/tests run ./etcdbin/build -released 2
+    limit: 45m
 
   # One short run of each kind of process test, in three sequences. The release check runs these suites whole.
   - name: membership
@@ -130,8 +137,10 @@ release:
     run: make build
     limit: 15m
   # With empty caches, building the releases would use up the time of the tests that need them.
-  - name: releases
-    run: go -C cmd/tests run ./etcdbin/build -released
+  - name: programs
+    run: |
+      go -C cmd/tests run ./etcdbin/build
+      go -C cmd/tests run ./etcdbin/build -released -1
     limit: 45m
 
   # Suites that mostly wait
