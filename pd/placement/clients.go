@@ -41,7 +41,7 @@ type clientSkew struct {
 }
 
 // assess sets the room of the stores, and renews their surpluses once those have been out of date under pressure for a while.
-func (skew *clientSkew) assess(s *scheduler, stores []*storeState) {
+func (skew *clientSkew) assess(s *statistics, stores []*storeState) {
 	if len(stores) == 0 {
 		*skew = clientSkew{}
 		return

@@ -1,5 +1,10 @@
 package placement
 
+import (
+	"cmp"
+	"slices"
+)
+
 // Limits of storeState.fullness. A node raises NOSPACE at 0.9 or later.
 const (
 	diskAccepts  = 0.80 // balancing fills a disk no further
@@ -45,4 +50,30 @@ func (st *storeState) usedShare() float64 {
 		return st.fullnessAfter(0)
 	}
 	return max(st.fullnessAfter(0), st.diskUsed/st.diskCapacity)
+}
+
+// diskRule moves large regions off full disks, a few at a time because the space comes back late.
+type diskRule struct{ shared }
+
+func (rule *diskRule) run() {
+	if !slices.ContainsFunc(rule.stores, func(st *storeState) bool { return st.usable() && st.fullness(0) < diskAccepts }) {
+		return
+	}
+	for _, from := range rule.stores {
+		if !from.usable() || !from.overfull() {
+			continue
+		}
+		list := rule.candidates(nil, from, func(r *regionState) bool { return rule.canCopy(r) && r.healthy() && r.sized() })
+		slices.SortStableFunc(list, func(a, b *regionState) int { return cmp.Compare(b.bytes, a.bytes) })
+		tries := 0 // a region that has nowhere to go must not hide the others
+		for _, r := range list {
+			if tries == copiesPerStore || !from.overfull() {
+				break
+			}
+			if to := rule.score.target(r, from, diskAccepts); to != nil && rule.canCopy(r) && r.crowding(to, from) <= r.crowding(from, from) {
+				rule.ops.move(r, from, to, "disk full")
+				tries++
+			}
+		}
+	}
 }

@@ -62,8 +62,8 @@ func (m *Memory) Status() (Status, bool) {
 		return Status{}, false
 	}
 	progress, incoming := s.progress()
-	status := Status{Started: s.started, Operators: slices.Clone(s.finished), Progress: progress}
-	for _, o := range s.running {
+	status := Status{Started: s.ops.started, Operators: slices.Clone(s.ops.finished), Progress: progress}
+	for _, o := range s.ops.running {
 		status.Operators = append(status.Operators, *o)
 	}
 	sizes := map[*storeState]uint64{}
@@ -79,7 +79,7 @@ func (m *Memory) Status() (Status, bool) {
 				sizes[st] += r.bytes
 			}
 		}
-		if f := r.unsplit[byLoad]; s.recent(f) && !f.noGain && r.load.total() >= s.policy.noiseLoad() {
+		if f := s.splits.attempts[r].failed[byLoad]; s.splits.recent(f) && !f.noGain && r.load.total() >= s.policy.noiseLoad() {
 			status.HotSpots = append(status.HotSpots, HotSpot{r.ID, f.reason, f.key, r.load.total()})
 		}
 	}
@@ -107,9 +107,6 @@ func (st *storeState) reportedUtilization() *Utilization {
 	u := st.pressure.mean()
 	return &Utilization{u[cpuResource], u[diskResource], u[linkResource], u[workerResource], st.pressure.on}
 }
-
-// recent reports whether a failure is still worth showing. While its cause lasts, retries renew it.
-func (s *scheduler) recent(f *failedSplit) bool { return f != nil && s.tick-f.tick < 2*retryTicks }
 
 func (st *storeState) state() string {
 	switch {
@@ -247,7 +244,7 @@ func (e *explainer) replicas() {
 		e.add("every store has a replica")
 	case e.warmingUp():
 		e.add("the scheduler has just started, and waits for the stores' statistics")
-	case e.target(r, nil, diskAccepts) == nil:
+	case e.score.target(r, nil, diskAccepts) == nil:
 		e.add("the other stores are down, stalled, or over %.0f%% full", 100*diskAccepts)
 	default:
 		e.balanceOf(replicaDimensions)
@@ -260,7 +257,7 @@ func (e *explainer) leadership() {
 			e.add("%s %s, so it is a last choice and gets no leaders", e.name(st), DescribeLastChoice(st.standing.lastChoice))
 		}
 	}
-	if e.colocated {
+	if e.score.colocated {
 		e.add("leaders stay with the PD leader while every store holds every region; --region-leaders=apart spreads them")
 		return
 	}
@@ -279,7 +276,7 @@ func (e *explainer) leadership() {
 
 func (e *explainer) balanceOf(ds dimensions) {
 	for _, d := range ds {
-		stores := e.ranked(d)
+		stores := e.score.ranked(d)
 		if len(stores) == 0 {
 			return
 		}
@@ -289,14 +286,14 @@ func (e *explainer) balanceOf(ds dimensions) {
 		low, high := stores[0], stores[len(stores)-1]
 		verdict := "no permitted change would even it out"
 		switch {
-		case slices.ContainsFunc(e.running, func(o *Operator) bool { return o.Reason == d.String() }):
+		case slices.ContainsFunc(e.ops.running, func(o *Operator) bool { return o.Reason == d.String() }):
 			verdict = "being balanced"
-		case max(e.deviation(high, d), math.Abs(e.deviation(low, d))) <= startBand:
+		case max(e.score.deviation(high, d), math.Abs(e.score.deviation(low, d))) <= startBand:
 			verdict = "within tolerance"
-		case e.paused() || e.balance[d].ticks < sustainTicks || !e.settled() || len(e.running) > 0:
+		case e.paused() || e.score.balance[d].ticks < sustainTicks || !e.settled() || len(e.ops.running) > 0:
 			verdict = "waiting"
 		}
-		e.add("%v: deviation from %s on %s to %s on %s; %s", d, signedPercent(e.deviation(low, d)), e.name(low), signedPercent(e.deviation(high, d)), e.name(high), verdict)
+		e.add("%v: deviation from %s on %s to %s on %s; %s", d, signedPercent(e.score.deviation(low, d)), e.name(low), signedPercent(e.score.deviation(high, d)), e.name(high), verdict)
 	}
 }
 
@@ -310,23 +307,23 @@ func signedPercent(share float64) string {
 
 func (e *explainer) boundaries(at int) {
 	r := e.r
-	for _, f := range r.unsplit {
-		if e.recent(f) && f.key != nil {
+	for _, f := range e.splits.attempts[r].failed {
+		if e.splits.recent(f) && f.key != nil {
 			e.add("not split because of %s: %q", f.reason, f.key)
-		} else if e.recent(f) && f.extraWork > 0 {
+		} else if e.splits.recent(f) && f.extraWork > 0 {
 			e.add("not split because of %s: a split would add %.0f%% to its work, and gain at most %.0f%%", f.reason, 100*f.extraWork, 100*f.gain)
-		} else if e.recent(f) {
+		} else if e.splits.recent(f) {
 			e.add("not split because of %s", f.reason)
 		}
 	}
-	if e.outgrowsMove(r) {
+	if e.splits.outgrowsMove(r) {
 		e.add("far above its size limit, so it is split although it is being moved")
 	}
 	if at == 0 {
 		return
 	}
 	left := e.regions[at-1]
-	switch rested := max(left.changedAt, r.changedAt) + e.policy.Rest; {
+	switch rested := max(e.merges.changedAt[left], e.merges.changedAt[r]) + e.policy.Rest; {
 	case !r.AutoSplit:
 		e.add("not merged with region %d: the boundary was set manually or at cluster version 1", left.ID)
 	case float64(left.bytes+r.bytes) >= e.policy.mergeBytes():

@@ -8,61 +8,60 @@ const (
 	searchMax = 50_000
 )
 
-func (s *scheduler) canTransfer(r *regionState) bool {
-	return r.free() && s.now >= r.heldUntil && s.tick >= r.transferAfter &&
-		r.leader.transfersAway < transfersPerStore && s.count[TransferLeader] < transfersMax
+// leaderRule gathers the regions' leaders on pd's leader if they are colocated. Otherwise it evens out the leaders' load
+// and number.
+type leaderRule struct {
+	shared
+	repairs *repairRule
+	splits  *splitRule
 }
 
-func (s *scheduler) canLead(st *storeState) bool {
-	return st.standing.isNormal(s.now) && st.usable()
-}
-
-// canRelieve reports whether balancing may give one store's leadership to another.
-func (s *scheduler) canRelieve(from, to *storeState) bool {
-	return to != from && s.canLead(to) && !to.tooBusyFor(from)
-}
-
-func (s *scheduler) transfer(r *regionState, to *storeState, reason string) {
-	s.start(r, Operator{Kind: TransferLeader, from: r.leader, to: to, Reason: reason})
-}
-
-func (s *scheduler) placeLeaders() {
-	self := s.storeByID[s.self]
-	if s.colocated {
-		for _, r := range s.regions {
+func (rule *leaderRule) run() {
+	self := rule.storeByID[rule.self]
+	if rule.score.colocated {
+		for _, r := range rule.regions {
 			// A store that has just taken over pd may be about to pass it on.
-			if s.tick > sustainTicks && s.canLead(self) && r.leader != self && s.canTransfer(r) {
-				s.transfer(r, self, "colocation with the PD leader")
+			if rule.tick > sustainTicks && rule.canLead(self) && r.leader != self && rule.ops.canTransfer(r) {
+				rule.ops.transfer(r, self, "colocation with the PD leader")
 			}
 		}
 		return
 	}
 	for _, d := range leaderDimensions {
-		if s.balance[d].active && s.settled() {
-			s.balanceLeaders(d)
+		if rule.score.balance[d].active && rule.settled() {
+			rule.balanceLeaders(d)
 		}
 	}
 }
 
 // balanceLeaders transfers leadership away from stores above their share. When no single transfer helps, it tries
 // chains: with few regions, the busiest store may share none with the idlest.
-func (s *scheduler) balanceLeaders(d dimension) {
-	stores := s.ranked(d)
-	search := chainSearch{scheduler: s, dimension: d, budget: searchMax}
+func (rule *leaderRule) balanceLeaders(d dimension) {
+	stores := rule.score.ranked(d)
+	search := chainSearch{leaderRule: rule, dimension: d, budget: searchMax}
 	for length := 1; length <= chainMax; length++ {
 		for _, from := range slices.Backward(stores) {
-			for s.deviation(from, d) > 0 && s.uneven(d, from, stores[0]) && search.find(from, length) {
+			for rule.score.deviation(from, d) > 0 && rule.score.uneven(d, from, stores[0]) && search.find(from, length) {
 				for _, h := range search.best {
-					s.transfer(h.region, h.to, d.String())
+					rule.ops.transfer(h.region, h.to, d.String())
 				}
 			}
 		}
-		if s.count[TransferLeader]+s.count[MoveReplica] > 0 {
+		if rule.ops.count[TransferLeader]+rule.ops.count[MoveReplica] > 0 {
 			return
 		}
 	}
-	s.balance[d].active = false
-	s.refine(d)
+	rule.score.balance[d].active = false
+	rule.splits.refine(d, rule.halfHelps)
+}
+
+// halfHelps reports whether another voter could lead half of a region.
+func (rule *leaderRule) halfHelps(d dimension, r *regionState, from *storeState) bool {
+	var half amounts
+	half[d] = r.amounts[d] / 2
+	return r.leader == from && slices.ContainsFunc(r.voters, func(to *storeState) bool {
+		return rule.canRelieve(from, to) && (d == leaderCount || rule.score.gain(&half, leaderDimensions, from, to) > 0)
+	})
 }
 
 type hop struct {
@@ -72,7 +71,7 @@ type hop struct {
 
 // chainSearch finds transfers of which each begins on the store where the last one ended.
 type chainSearch struct {
-	*scheduler
+	*leaderRule
 	dimension  dimension
 	budget     int
 	origin     *storeState
@@ -89,15 +88,15 @@ func (c *chainSearch) find(from *storeState, length int) bool {
 }
 
 func (c *chainSearch) extend(from *storeState, length int, gain float64) {
-	if c.budget <= 0 || c.count[TransferLeader] >= transfersMax {
+	if c.budget <= 0 || c.ops.count[TransferLeader] >= transfersMax {
 		return
 	}
 	var buffer [2 * candidatesMax]*regionState
 	for _, r := range c.candidates(buffer[:0], from, func(r *regionState) bool {
-		if r.repairTick == c.tick {
+		if c.repairs.waiting[r] {
 			return false // its leader was chosen to send a copy
 		}
-		return r.leader == from && c.canTransfer(r) && c.measured(r) && !slices.ContainsFunc(c.path, func(h hop) bool { return h.region == r })
+		return r.leader == from && c.ops.canTransfer(r) && c.measured(r) && !slices.ContainsFunc(c.path, func(h hop) bool { return h.region == r })
 	}) {
 		for _, to := range r.voters {
 			if !c.canRelieve(from, to) {
@@ -105,8 +104,8 @@ func (c *chainSearch) extend(from *storeState, length int, gain float64) {
 			}
 			c.budget--
 			c.path = append(c.path, hop{r, to})
-			total := gain + c.gain(&r.amounts, leaderDimensions, from, to)
-			if to == c.origin && length == 1 && c.partners.preferred {
+			total := gain + c.score.gain(&r.amounts, leaderDimensions, from, to)
+			if to == c.origin && length == 1 && c.score.partners.preferred {
 				total += c.exchangeCredit()
 			}
 			switch {
@@ -115,7 +114,7 @@ func (c *chainSearch) extend(from *storeState, length int, gain float64) {
 				r.setLeader(to)
 				c.extend(to, length-1, total)
 				r.leader, from.held, to.held = from, heldFrom, heldTo
-			case total > c.bestGain && (len(c.path) > 1 || c.uneven(c.dimension, from, to)):
+			case total > c.bestGain && (len(c.path) > 1 || c.score.uneven(c.dimension, from, to)):
 				c.best, c.bestGain = append(c.best[:0], c.path...), total
 			}
 			c.path = c.path[:len(c.path)-1]
@@ -127,5 +126,5 @@ func (c *chainSearch) extend(from *storeState, length int, gain float64) {
 // Within a set of stores, such an exchange is often all that evens the load. A hundredth of the margin stays, or
 // rounding errors would exchange idle regions for ever.
 func (c *chainSearch) exchangeCredit() float64 {
-	return 0.99 * float64(len(c.path)) * c.margin() / c.balance[leaderCount].scale
+	return 0.99 * float64(len(c.path)) * c.score.margin() / c.score.balance[leaderCount].scale
 }

@@ -277,7 +277,7 @@ func TestBalancingWaitsForRepair(t *testing.T) {
 	for waiting := true; waiting; w.advance(time.Second) {
 		s := w.memory.scheduler
 		waiting = slices.ContainsFunc(s.regions, func(r *regionState) bool { return slices.Contains(r.voters, s.storeByID[5]) })
-		if waiting && slices.ContainsFunc(s.running, func(o *Operator) bool { return o.Reason == replicaBytes.String() }) {
+		if waiting && slices.ContainsFunc(s.ops.running, func(o *Operator) bool { return o.Reason == replicaBytes.String() }) {
 			t.Fatalf("at %v, balancing runs while regions wait for repair", w.now)
 		}
 	}

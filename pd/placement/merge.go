@@ -1,26 +1,55 @@
 package placement
 
-import "braid/pd/pdpb"
+import (
+	"maps"
+	"time"
 
-// mergeRegions merges neighbours that have been small and cold for Policy.Rest. Together they stay under a quarter
-// of what would split them again (K2). Only boundaries that the scheduler chose are removed.
-func (s *scheduler) mergeRegions() {
+	"braid/pd/pdpb"
+)
+
+// mergeRule merges neighbours that have been small and cold for Policy.Rest. Together they stay under a quarter of what
+// would split them again (K2). It removes only boundaries that the scheduler chose.
+type mergeRule struct {
+	shared
+	changedAt map[*regionState]time.Duration // when each region was last split, moved or warm
+}
+
+// track restarts the rest of regions that have changed.
+func (rule *mergeRule) track() {
+	for _, r := range rule.regions {
+		if r.spanTick == rule.tick {
+			rule.changedAt[r] = rule.now
+		}
+	}
+	for _, o := range rule.ops.round.Finished {
+		switch {
+		case o.Result != ResultDone:
+		case o.Kind == MoveReplica:
+			rule.changedAt[o.region] = rule.now
+		case o.Kind == MergeRegions:
+			rule.inheritRest(o.region)
+		}
+	}
+	maps.DeleteFunc(rule.changedAt, func(r *regionState, _ time.Duration) bool { return !rule.listed(r) })
+}
+
+func (rule *mergeRule) run() {
 	var left *regionState
-	for _, r := range s.regions {
-		if r.load.total() > s.policy.coldLoad() {
-			r.changedAt = s.now
+	for _, r := range rule.regions {
+		if r.load.total() > rule.policy.coldLoad() {
+			rule.changedAt[r] = rule.now
 		}
 		switch {
-		case float64(r.bytes) >= s.policy.mergeBytes() || s.now-r.changedAt < s.policy.Rest || !s.balanceable(r) || !r.healthy(),
+		case float64(r.bytes) >= rule.policy.mergeBytes() || rule.now-rule.changedAt[r] < rule.policy.Rest || !rule.balanceable(r) || !r.healthy(),
 			!r.counted:
 			left = nil
-		case left == nil || !r.AutoSplit || float64(left.bytes+r.bytes) >= s.policy.mergeBytes() || s.count[MergeRegions] >= mergesMax,
-			float64(left.keys+r.keys) >= s.policy.mergeKeys(), mergeCopies(left, r) >= s.policy.mergeCopyBytes():
+		case left == nil || !r.AutoSplit || float64(left.bytes+r.bytes) >= rule.policy.mergeBytes() || rule.ops.count[MergeRegions] >= mergesMax,
+			float64(left.keys+r.keys) >= rule.policy.mergeKeys(), mergeCopies(left, r) >= rule.policy.mergeCopyBytes():
 			left = r
 		default:
-			s.start(left, Operator{Kind: MergeRegions, Right: r.ID, Reason: "small and cold"})
-			s.round.Commands = append(s.round.Commands, pdpb.Command{Kind: pdpb.StartMerge, Merge: pdpb.Merge{Left: left.ID, Right: r.ID}})
-			left.changedAt, r.changedAt = s.now, s.now // a merge that fails is not repeated at once
+			rule.ops.start(left, Operator{Kind: MergeRegions, Right: r.ID, Reason: "small and cold"})
+			rule.ops.round.Commands = append(rule.ops.round.Commands, pdpb.Command{Kind: pdpb.StartMerge, Merge: pdpb.Merge{Left: left.ID, Right: r.ID}})
+			rule.changedAt[left], rule.changedAt[r] = rule.now, rule.now // a merge that fails is not repeated at once
 			left = nil
 		}
 	}
@@ -33,9 +62,9 @@ func mergeCopies(left, right *regionState) float64 {
 
 // inheritRest lets the result of a merge merge again at once, since both its parts have rested. Otherwise each halving
 // of an emptied range would take Policy.Rest.
-func (s *scheduler) inheritRest(left *regionState) {
-	if d, ok := s.dir.Find(left.Span.Start); ok {
-		s.region(d.ID).changedAt = s.now - s.policy.Rest
+func (rule *mergeRule) inheritRest(left *regionState) {
+	if d, ok := rule.dir.Find(left.Span.Start); ok {
+		rule.changedAt[rule.region(d.ID)] = rule.now - rule.policy.Rest
 	}
 }
 

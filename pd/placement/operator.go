@@ -76,18 +76,51 @@ func (o *Operator) String() string {
 	return s + " (" + o.Reason + ")"
 }
 
-func (s *scheduler) start(r *regionState, o Operator) {
-	o.region, o.Group, o.Began, o.beganTick = r, r.ID, s.now, s.tick
+// operators holds the running operators and the budgets that they use.
+type operators struct {
+	*statistics
+	running  []*Operator
+	finished []Operator // the last historyMax
+	started  uint64
+	busyTick int                   // when an operator last succeeded
+	count    [numOperatorKinds]int // of running
+	round    *Round                // collects the requests of the current tick
+}
+
+func (ops *operators) start(r *regionState, o Operator) {
+	o.region, o.Group, o.Began, o.beganTick = r, r.ID, ops.now, ops.tick
 	if o.from != nil {
 		o.From = o.from.id
 	}
 	if o.to != nil {
 		o.To = o.to.id
 	}
-	r.operator, s.running = &o, append(s.running, &o)
-	s.started++
-	s.charge(&o)
+	r.operator, ops.running = &o, append(ops.running, &o)
+	ops.started++
+	ops.charge(&o)
 	o.chargeCopy()
+}
+
+// chargeAll charges the running operators anew, after statistics.tally.
+func (ops *operators) chargeAll() {
+	clear(ops.count[:])
+	for _, o := range ops.running {
+		ops.charge(o)
+	}
+	for _, o := range ops.round.Finished {
+		if o.Kind == MoveReplica && o.Result == ResultDone {
+			o.to.diskIncoming += float64(o.region.bytes) // the store's report is older than the directory
+		}
+	}
+}
+
+// chargeCopies takes the running moves that match from the budgets of copies.
+func (ops *operators) chargeCopies(match func(*Operator) bool) {
+	for _, o := range ops.running {
+		if match(o) {
+			o.chargeCopy()
+		}
+	}
 }
 
 // chargeCopy takes a move from the budgets of copies. It follows charge.
@@ -102,8 +135,8 @@ func (o *Operator) chargeCopy() {
 }
 
 // charge takes an operator from the budgets other than those of copies, and counts its effect as if it were done.
-func (s *scheduler) charge(o *Operator) {
-	s.count[o.Kind]++
+func (ops *operators) charge(o *Operator) {
+	ops.count[o.Kind]++
 	switch r := o.region; o.Kind {
 	case MoveReplica:
 		o.sender = r.leader
@@ -122,7 +155,7 @@ func (s *scheduler) charge(o *Operator) {
 		r.setLeader(o.to)
 	case SplitRegion:
 		o.from.splitting++
-		s.unsettled++
+		ops.unsettled++
 	}
 }
 
@@ -134,46 +167,42 @@ func (r *regionState) setLeader(to *storeState) {
 	to.held.add(&r.amounts, leaderDimensions, 1)
 }
 
-// reviewOperators ends the operators that are done or cannot finish.
-func (s *scheduler) reviewOperators() {
-	s.running = slices.DeleteFunc(s.running, func(o *Operator) bool {
+// review ends the operators that are done or cannot finish, and lists them in the round.
+func (ops *operators) review() {
+	ops.running = slices.DeleteFunc(ops.running, func(o *Operator) bool {
 		if o.Result == "" {
-			o.Result = s.result(o)
+			o.Result = ops.result(o)
 		}
 		if o.Result == "" {
 			return false
 		}
 		if o.Result == ResultDone {
-			s.busyTick = s.tick
+			ops.busyTick = ops.tick
 		}
 		switch r := o.region; {
-		case o.Kind == MoveReplica && o.Result == ResultDone:
-			r.left, r.leftAt, r.changedAt = o.from, s.now, s.now
 		case o.Result == resultRefused: // another copy would be refused too
-			r.heldUntil = s.now + s.policy.Rest
-		case o.Kind == MergeRegions && o.Result == ResultDone:
-			s.inheritRest(r)
+			r.heldUntil = ops.now + ops.policy.Rest
 		case o.Kind == TransferLeader:
-			r.transferAfter = s.tick + transferTicks
+			r.transferAfter = ops.tick + transferTicks
 		}
 		o.region.operator, o.region.last = nil, o
-		s.round.Finished = append(s.round.Finished, *o)
+		ops.round.Finished = append(ops.round.Finished, *o)
 		return true
 	})
-	s.finished = append(s.finished, s.round.Finished...)
-	s.finished = s.finished[max(0, len(s.finished)-historyMax):]
+	ops.finished = append(ops.finished, ops.round.Finished...)
+	ops.finished = ops.finished[max(0, len(ops.finished)-historyMax):]
 }
 
 // result returns how an operator has ended, or "" if it goes on.
-func (s *scheduler) result(o *Operator) string {
-	r, age := o.region, s.tick-o.beganTick
-	gone, requested := r.listedTick != s.tick, r.requestedTick == s.tick
+func (ops *operators) result(o *Operator) string {
+	r, age := o.region, ops.tick-o.beganTick
+	gone, requested := !ops.listed(r), r.requestedTick == ops.tick
 	switch {
 	case o.Kind == MergeRegions && gone, o.Kind == TransferLeader && r.leader == o.to:
 		return ResultDone
 	case o.Kind == SplitRegion && r.spanTick > o.beganTick:
 		// The store splits at one key after another. A transfer or a move meanwhile would end that halfway.
-		if o.responded || o.loadParts <= 2 || s.tick-r.spanTick >= nextKeyTicks {
+		if o.responded || o.loadParts <= 2 || ops.tick-r.spanTick >= nextKeyTicks {
 			return ResultDone
 		}
 	case o.Kind == MergeRegions:
@@ -230,13 +259,32 @@ func (s *scheduler) noteCopied(store raftid.StoreID, report *pdpb.GroupReport) {
 	}
 }
 
-// requestOperators repeats the requests of unfinished transfers and splits.
-func (s *scheduler) requestOperators() {
-	for _, o := range s.running {
-		if o.Kind == SplitRegion && o.region.spanTick <= o.beganTick {
-			s.requestSplit(o)
-		} else if to, ok := o.region.PeerOn(o.To); ok && o.Kind == TransferLeader {
-			s.round.Steps = append(s.round.Steps, Step{Group: o.Group, Leader: o.From, TransferTo: to.Replica, Optional: true})
+// requestTransfers repeats the requests of unfinished transfers.
+func (ops *operators) requestTransfers() {
+	for _, o := range ops.running {
+		if to, ok := o.region.PeerOn(o.To); ok && o.Kind == TransferLeader {
+			ops.round.Steps = append(ops.round.Steps, Step{Group: o.Group, Leader: o.From, TransferTo: to.Replica, Optional: true})
 		}
 	}
+}
+
+// move starts a move, unless there is no target or its budget is used up.
+func (ops *operators) move(r *regionState, from, to *storeState, reason string) {
+	if to == nil || to.receiving >= copiesPerStore {
+		return
+	}
+	if r != &ops.pd {
+		from.addShared(r.voters, from, -1)
+		to.addShared(r.voters, from, 1)
+	}
+	ops.start(r, Operator{Kind: MoveReplica, from: from, to: to, Reason: reason})
+}
+
+func (ops *operators) canTransfer(r *regionState) bool {
+	return r.free() && ops.now >= r.heldUntil && ops.tick >= r.transferAfter &&
+		r.leader.transfersAway < transfersPerStore && ops.count[TransferLeader] < transfersMax
+}
+
+func (ops *operators) transfer(r *regionState, to *storeState, reason string) {
+	ops.start(r, Operator{Kind: TransferLeader, from: r.leader, to: to, Reason: reason})
 }

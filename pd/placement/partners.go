@@ -25,20 +25,20 @@ type partnership struct {
 }
 
 // countPartners brings the partnership up to date.
-func (s *scheduler) countPartners() {
-	p := partnership{replicas: s.votersWanted(raftid.FirstRegion)}
-	for i, st := range s.stores {
+func (sc *scorer) countPartners() {
+	p := partnership{replicas: sc.votersWanted(raftid.FirstRegion)}
+	for i, st := range sc.stores {
 		st.index = i
-		st.shared = append(st.shared[:0], make([]int32, len(s.stores))...)
+		st.shared = append(st.shared[:0], make([]int32, len(sc.stores))...)
 		p.members += boolToInt(st.staying && !st.lost)
 	}
-	for _, r := range s.regions {
+	for _, r := range sc.regions {
 		for i, st := range r.voters {
 			st.addShared(r.voters[:i], nil, 1)
 		}
 	}
-	p.preferred = needsSets(p.members, len(s.regions), p.replicas)
-	s.partners = p
+	p.preferred = needsSets(p.members, len(sc.regions), p.replicas)
+	sc.partners = p
 }
 
 // addShared records that a store shares n more regions with the voters, except one.
@@ -63,13 +63,13 @@ func (p partnership) strangers(st *storeState, voters []*storeState, except *sto
 }
 
 // worthPartners reports whether two stores are so far from their shares that a move between them may add partners.
-func (s *scheduler) worthPartners(d dimension, from, to *storeState) bool {
-	return s.deviation(from, d) > startBand || s.deviation(to, d) < -startBand
+func (sc *scorer) worthPartners(d dimension, from, to *storeState) bool {
+	return sc.deviation(from, d) > startBand || sc.deviation(to, d) < -startBand
 }
 
 // hasRoom reports whether a store stays within partnerBand if it takes a replica.
-func (s *scheduler) hasRoom(st *storeState, r *regionState) bool {
+func (sc *scorer) hasRoom(st *storeState, r *regionState) bool {
 	return !slices.ContainsFunc(replicaDimensions[:], func(d dimension) bool {
-		return r.amounts[d] > 0 && s.deviation(st, d)+r.amounts[d]/s.balance[d].scale > partnerBand
+		return r.amounts[d] > 0 && sc.deviation(st, d)+r.amounts[d]/sc.balance[d].scale > partnerBand
 	})
 }

@@ -78,7 +78,7 @@ func (l *layout) follow(s *scheduler) {
 	if l.scheduler = s; s == nil {
 		return
 	}
-	for _, o := range s.running {
+	for _, o := range s.ops.running {
 		if o.Kind == MoveReplica && o.Result == "" {
 			l.moves[o.Group] = pdpb.Move{Group: o.Group, From: o.From, To: o.To}
 		}

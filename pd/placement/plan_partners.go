@@ -15,7 +15,7 @@ type partnerChoices struct {
 // partnerChoicesFor returns nil if partners have no say in a group's voters.
 func (l *layout) partnerChoicesFor(g *pdpb.Descriptor) *partnerChoices {
 	s := l.scheduler
-	if s == nil || !s.partners.preferred || g.ID == raftid.PDGroup {
+	if s == nil || !s.score.partners.preferred || g.ID == raftid.PDGroup {
 		return nil
 	}
 	if l.choices != nil {
@@ -26,7 +26,7 @@ func (l *layout) partnerChoicesFor(g *pdpb.Descriptor) *partnerChoices {
 	for i := range l.dir.Regions {
 		total += l.weigh(&l.dir.Regions[i])
 	}
-	l.choices.limit = (1 + partnerBand) * total * float64(s.partners.replicas) / float64(s.partners.members)
+	l.choices.limit = (1 + partnerBand) * total * float64(s.score.partners.replicas) / float64(s.score.partners.members)
 	return l.choices
 }
 
@@ -45,7 +45,7 @@ func (c *partnerChoices) strangers(store raftid.StoreID, held float64, voters []
 	if st == nil || held > c.limit {
 		return len(voters) + 1
 	}
-	return c.scheduler.partners.strangers(st, voters, nil)
+	return c.scheduler.score.partners.strangers(st, voters, nil)
 }
 
 // choose makes the goals of other regions prefer the same partners. The scheduler's next tick counts them anew.

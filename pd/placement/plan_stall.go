@@ -47,7 +47,7 @@ func (p *planner) trackFill(g *pdpb.Descriptor, peer pdpb.Peer, group pdpb.Group
 	p.fills[id] = f
 }
 
-func (s *scheduler) noteCopyProgress(sender, receiver raftid.StoreID) {
+func (s *statistics) noteCopyProgress(sender, receiver raftid.StoreID) {
 	if st := s.storeByID[sender]; st != nil {
 		st.sentTick = s.tick
 	}
@@ -58,7 +58,7 @@ func (s *scheduler) noteCopyProgress(sender, receiver raftid.StoreID) {
 
 // stalled reports whether a learner neither makes progress nor waits behind copies that do. A store has fewer
 // snapshot slots than learners. A snapshot that has begun holds a slot of its sender, but its receiver may refuse it.
-func (s *scheduler) stalled(f fill, receiver raftid.StoreID) bool {
+func (s *statistics) stalled(f fill, receiver raftid.StoreID) bool {
 	last := f.tick
 	if f.installing {
 		return s.tick-last >= installTicks

@@ -109,7 +109,7 @@ func (p *pressure) limitedByWorkerOf(region raftid.GroupID) bool {
 
 // assessPressure decides whether load is a reason to change anything, and if so, lets the regions' load enter the
 // score. Afterwards it stays there as it was, so that evening out the bytes does not undo what pressure has moved.
-func (s *scheduler) assessPressure() {
+func (s *statistics) assessPressure() {
 	pressed := slices.ContainsFunc(s.stores, func(st *storeState) bool { return st.usable() && st.pressure.on })
 	// Pressure without requests has another cause, such as a compaction, or is about to end.
 	s.pressed = pressed && s.total >= s.policy.noiseLoad() && !s.fading

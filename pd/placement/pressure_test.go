@@ -34,7 +34,7 @@ func TestLeadershipAmongSaturatedStoresGoesToLessWork(t *testing.T) {
 	saturated := func(replicas, leaders float64) *storeState {
 		return &storeState{pressure: pressure{saturatedFor: sustainTicks, reports: [pressureReports]utilization{{1}, {1}, {1}, {1}, {1}}}, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
 	}
-	var s scheduler
+	var s statistics
 	for _, pair := range [][2]*storeState{{saturated(550, 300), saturated(850, 50)}, {saturated(700, 50), saturated(600, 600)}} {
 		if less, more := pair[0], pair[1]; s.canRelieve(less, more) || !s.canRelieve(more, less) {
 			t.Errorf("leadership must go only from %v to %v", more.held, less.held)

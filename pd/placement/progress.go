@@ -138,13 +138,13 @@ func (s *scheduler) progress() (Progress, map[raftid.StoreID]Backlog) {
 	for _, r := range s.regions {
 		for _, st := range r.voters {
 			all = Backlog{all.Copies + 1, all.Bytes + r.bytes}
-			if st.lost && r.repairTick == s.tick {
+			if st.lost && s.repairs.waiting[r] {
 				add(0, Backlog{1, r.bytes})
 			}
 		}
 	}
 	// While a repair or a drain fills the emptiest stores, their shortfall would count twice.
-	if s.count[MoveReplica] > 0 && p.Left.Copies <= uint64(s.count[MoveReplica]) {
+	if s.ops.count[MoveReplica] > 0 && p.Left.Copies <= uint64(s.ops.count[MoveReplica]) {
 		for _, st := range s.usableStores() {
 			part := s.shortfall(st)
 			add(st.id, Backlog{uint64(part * float64(all.Copies)), uint64(part * float64(all.Bytes))})
@@ -165,7 +165,7 @@ func (s *scheduler) progress() (Progress, map[raftid.StoreID]Backlog) {
 	}
 	p.Balanced = finished && s.atRest()
 	for _, st := range s.usableStores() {
-		p.EmptyStores += boolToInt(p.Balanced && len(st.regions) == 0 && s.deviation(st, replicaBytes) >= -startBand)
+		p.EmptyStores += boolToInt(p.Balanced && len(st.regions) == 0 && s.score.deviation(st, replicaBytes) >= -startBand)
 	}
 	return p, byStore
 }
@@ -176,8 +176,8 @@ func (s *scheduler) shortfall(st *storeState) (part float64) {
 		return 0
 	}
 	for _, d := range replicaDimensions {
-		missing := (-s.deviation(st, d) - stopBand) * s.balance[d].scale
-		if !s.balance[d].active || missing <= 0 {
+		missing := (-s.score.deviation(st, d) - stopBand) * s.score.balance[d].scale
+		if !s.score.balance[d].active || missing <= 0 {
 			continue
 		}
 		var total float64
@@ -191,7 +191,7 @@ func (s *scheduler) shortfall(st *storeState) (part float64) {
 
 // atRest reports whether the scheduler knows that no replica should move.
 func (s *scheduler) atRest() bool {
-	if !s.settled() || s.copies.blocked || s.count[MoveReplica] > 0 {
+	if !s.settled() || s.copies.blocked || s.ops.count[MoveReplica] > 0 {
 		return false
 	}
 	return !slices.ContainsFunc(s.stores, func(st *storeState) bool {
@@ -200,9 +200,9 @@ func (s *scheduler) atRest() bool {
 				return false
 			}
 			// Even shares may be out of reach, as when all regions are both large and busy.
-			constrained := s.skew.on || d == replicaBytes && s.balance[replicaLoad].scale > s.policy.noiseLoad()
-			exhausted := constrained && s.balance[d].ticks >= sustainTicks && !s.balance[d].active
-			return max(s.deviation(st, d), -s.deviation(st, d)) > startBand && !exhausted
+			constrained := s.score.skew.on || d == replicaBytes && s.score.balance[replicaLoad].scale > s.policy.noiseLoad()
+			exhausted := constrained && s.score.balance[d].ticks >= sustainTicks && !s.score.balance[d].active
+			return max(s.score.deviation(st, d), -s.score.deviation(st, d)) > startBand && !exhausted
 		}
 		return !st.fresh || st.staying && slices.ContainsFunc(replicaDimensions[:], outside)
 	})

@@ -90,7 +90,7 @@ func TestRepairDoesNotWaitForTheBudgetOfOtherMoves(t *testing.T) {
 	}
 	blockers["comparison"](w)
 	w.advance(time.Minute)
-	if w.memory.scheduler.count[MoveReplica] == 0 {
+	if w.memory.scheduler.ops.count[MoveReplica] == 0 {
 		t.Fatal("no move evens out the stores")
 	}
 	w.down[2] = true

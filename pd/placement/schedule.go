@@ -4,44 +4,50 @@ import (
 	"time"
 
 	"braid/internal/raftid"
-	"braid/pd/order"
 	"braid/pd/pdpb"
 )
 
-// scheduler decides what should change of its own accord, and records that as operators. The planner takes the
+// scheduler decides what should change without being asked, and records that as operators. The planner takes the
 // operators that move replicas through the same steps as requested moves. All of it is lost with pd's term.
 type scheduler struct {
-	policy Policy
+	shared
 	term   uint64
-	self   raftid.StoreID
-	dir    *order.Directory // of the last tick
-	now    time.Duration    // of the last tick
-	tick   int
+	copies copyLedger
 
-	storeByID  map[raftid.StoreID]*storeState
-	regionByID map[raftid.GroupID]*regionState
-	stores     []*storeState  // the members, by id
-	regions    []*regionState // in key order
-	pd         regionState    // the placement group, which has no load or size
-	zones      int
-	total      float64 // requests per second, smoothed
-	fading     bool    // the load has fallen far below that average
-	pressed    bool    // load counts, because a store is under pressure
-	grownTick  int     // when a store last began to take replicas, or zero
-	unsettled  int     // regions whose load or size is unknown or about to change
+	// The rules, in the order in which they get at the stores' budgets.
+	stuckMoves stuckMoveRule
+	repairs    repairRule
+	zoneSpread zoneRule
+	disks      diskRule
+	spares     spareRule
+	splits     splitRule
+	leaders    leaderRule
+	replicas   replicaRule
+	merges     mergeRule
+}
 
-	balance   [numDimensions]imbalance
-	colocated bool // region leaders belong with this store
-	skew      clientSkew
-	partners  partnership
+// shared is what every rule works with. A rule reads the statistics and the score, and starts operators. Whatever else
+// it has to remember is in its own type, and its method track keeps that up to date even while the scheduler is paused.
+type shared struct {
+	*statistics
+	ops   *operators
+	score *scorer
+}
 
-	copies   copyLedger
-	running  []*Operator
-	finished []Operator // the last historyMax
-	started  uint64
-	busyTick int                   // when an operator last succeeded
-	count    [numOperatorKinds]int // of running
-	round    *Round                // during a tick
+func newScheduler(term uint64, self raftid.StoreID) *scheduler {
+	stats := &statistics{self: self, storeByID: map[raftid.StoreID]*storeState{}, regionByID: map[raftid.GroupID]*regionState{}}
+	ops := &operators{statistics: stats}
+	s := &scheduler{shared: shared{stats, ops, &scorer{statistics: stats, ops: ops}}, term: term}
+	s.stuckMoves = stuckMoveRule{s.shared}
+	s.repairs = repairRule{shared: s.shared, waiting: map[*regionState]bool{}}
+	s.zoneSpread = zoneRule{s.shared}
+	s.disks = diskRule{s.shared}
+	s.spares = spareRule{s.shared}
+	s.splits = splitRule{shared: s.shared, attempts: map[*regionState]splitAttempts{}}
+	s.leaders = leaderRule{shared: s.shared, repairs: &s.repairs, splits: &s.splits}
+	s.replicas = replicaRule{shared: s.shared, splits: &s.splits, departures: map[*regionState]departure{}}
+	s.merges = mergeRule{shared: s.shared, changedAt: map[*regionState]time.Duration{}}
+	return s
 }
 
 // schedulerFor returns the scheduler for the view's term, or nil if the view has no use for one.
@@ -50,10 +56,7 @@ func (m *Memory) schedulerFor(v View) *scheduler {
 	case v.Policy == nil || v.Directory.Mode != pdpb.MultiGroup || v.Directory.Cluster == nil:
 		m.scheduler = nil
 	case m.scheduler == nil || m.scheduler.term != v.Term:
-		m.scheduler = &scheduler{
-			term: v.Term, self: v.Self,
-			storeByID: map[raftid.StoreID]*storeState{}, regionByID: map[raftid.GroupID]*regionState{},
-		}
+		m.scheduler = newScheduler(v.Term, v.Self)
 	}
 	return m.scheduler
 }
@@ -66,7 +69,7 @@ func (m *Memory) Due() (time.Duration, bool) {
 	return 0, false
 }
 
-// run performs a tick if one is due. Earlier rules come first to the stores' budgets.
+// run performs a tick if one is due.
 func (s *scheduler) run(v View, now time.Duration, round *Round) {
 	s.policy = *v.Policy
 	for _, m := range v.Directory.Cluster.Moves { // in every round, because a move may begin and end between two ticks
@@ -75,49 +78,47 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 	if s.tick > 0 && now < s.now+s.policy.Interval {
 		return
 	}
-	s.dir, s.now, s.round = v.Directory, now, round
+	s.dir, s.now, s.ops.round = v.Directory, now, round
 	s.tick++
-	s.trackStores(v.Alive)
+	s.track(v.Alive)
+	// A repair waits only for other repairs: the remaining moves may hold their budgets for as long as a comparison takes.
+	s.ops.chargeCopies(func(o *Operator) bool { return o.Reason == reasonRepair })
+	if !s.paused() {
+		s.stuckMoves.run()
+		s.repairs.run()
+	}
+	s.ops.chargeCopies(func(o *Operator) bool { return o.Reason != reasonRepair })
+	if !s.paused() {
+		s.zoneSpread.run()
+		s.disks.run()
+		s.spares.run()
+		s.splits.run()
+		s.leaders.run()
+		s.replicas.run()
+		s.merges.run()
+	}
+	s.splits.request()
+	s.ops.requestTransfers()
+}
+
+// track brings everything that the rules depend on up to date.
+func (s *scheduler) track(alive func(raftid.StoreID) bool) {
+	round := s.ops.round
+	round.Stats = append(round.Stats, s.trackStores(alive)...)
+	s.spares.track() // before the regions, because a spare does not make its region irregular
 	s.trackRegions()
-	s.reviewOperators()
+	s.ops.review()
+	s.repairs.track()
+	s.splits.track()
+	s.replicas.track()
+	s.merges.track()
 	s.copies.tick()
 	s.assessPressure()
 	s.tally()
-	s.colocated = s.colocates()
-	markMinorZone(s)
-	s.assessBalance()
-	s.countPartners()
-	// A repair waits only for other repairs: the remaining moves may hold their budgets for as long as a comparison takes.
-	chargeCopies(s.running, func(o *Operator) bool { return o.Reason == reasonRepair })
-	if !s.paused() {
-		s.cancelStuckMoves()
-		s.repair()
-	}
-	chargeCopies(s.running, func(o *Operator) bool { return o.Reason != reasonRepair })
-	if !s.paused() {
-		s.spreadZones()
-		s.relieveDisks()
-		adoptSpares(s)
-		s.splitRegions()
-		s.placeLeaders()
-		s.balanceReplicas()
-		s.mergeRegions()
-	}
-	s.requestOperators()
+	s.ops.chargeAll()
+	s.markMinorZone()
+	s.score.assess()
 }
-
-func chargeCopies(operators []*Operator, match func(*Operator) bool) {
-	for _, o := range operators {
-		if match(o) {
-			o.chargeCopy()
-		}
-	}
-}
-
-func (s *scheduler) paused() bool { return s.dir.Cluster.Paused }
-
-// settled reports whether enough is known about the regions to compare stores (K1).
-func (s *scheduler) settled() bool { return 8*s.unsettled < len(s.regions) }
 
 // Hold keeps balancing from undoing a manual leadership transfer for Policy.Rest.
 func (m *Memory) Hold(region raftid.GroupID) {
@@ -127,7 +128,7 @@ func (m *Memory) Hold(region raftid.GroupID) {
 }
 
 // hold also cancels an operator of the kind that was requested.
-func (s *scheduler) hold(group raftid.GroupID, now time.Duration, requested OperatorKind) {
+func (s *statistics) hold(group raftid.GroupID, now time.Duration, requested OperatorKind) {
 	r := s.region(group)
 	r.heldUntil = now + s.policy.Rest
 	if r.operator != nil && r.operator.Kind == requested {

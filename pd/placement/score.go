@@ -1,6 +1,10 @@
 package placement
 
-import "math"
+import (
+	"cmp"
+	"math"
+	"slices"
+)
 
 // dimension is a quantity that stores should hold equal shares of.
 type dimension int
@@ -46,7 +50,7 @@ const (
 	refineBand = 0.12
 )
 
-func (s *scheduler) amountsOf(r *regionState) amounts {
+func (s *statistics) amountsOf(r *regionState) amounts {
 	return amounts{
 		replicaLoad: r.scoredLoad.onReplica(len(r.voters)),
 		// An empty region still costs memory and heartbeats.
@@ -54,6 +58,16 @@ func (s *scheduler) amountsOf(r *regionState) amounts {
 		leaderLoad:   r.scoredLoad.onLeader(),
 		leaderCount:  1,
 	}
+}
+
+// scorer measures how far the stores are from their shares, and so what a move or a transfer is worth.
+type scorer struct {
+	*statistics
+	ops       *operators
+	balance   [numDimensions]imbalance
+	colocated bool // region leaders belong with this store
+	skew      clientSkew
+	partners  partnership
 }
 
 // imbalance is the state of one dimension.
@@ -64,50 +78,50 @@ type imbalance struct {
 }
 
 // deviation returns how far a store is above its share.
-func (s *scheduler) deviation(st *storeState, d dimension) float64 {
-	return (st.held[d] - st.share[d]) / s.balance[d].scale
+func (sc *scorer) deviation(st *storeState, d dimension) float64 {
+	return (st.held[d] - st.share[d]) / sc.balance[d].scale
 }
 
 // gain returns by how much a shift of amounts lowers the score, which is the sum of all squared deviations. Since
 // each operator must lower it, balancing ends, and one dimension cannot undo the work of another (K2).
-func (s *scheduler) gain(a *amounts, ds dimensions, from, to *storeState) (gain float64) {
+func (sc *scorer) gain(a *amounts, ds dimensions, from, to *storeState) (gain float64) {
 	for _, d := range ds {
-		x := a[d] / s.balance[d].scale
-		gain += x * (s.deviation(from, d) - s.deviation(to, d) - x - s.margin())
+		x := a[d] / sc.balance[d].scale
+		gain += x * (sc.deviation(from, d) - sc.deviation(to, d) - x - sc.margin())
 	}
 	return gain
 }
 
 // margin doubles once the cluster is at rest. Otherwise noise would sooner or later carry a change that was just
 // not worth making over the threshold.
-func (s *scheduler) margin() float64 {
-	if s.tick-s.busyTick > 2*refineTicks {
+func (sc *scorer) margin() float64 {
+	if sc.tick-sc.ops.busyTick > 2*refineTicks {
 		return 2 * margin
 	}
 	return margin
 }
 
 // uneven reports whether two stores differ enough to shift something from one to the other.
-func (s *scheduler) uneven(d dimension, from, to *storeState) bool {
-	high, low := s.deviation(from, d), s.deviation(to, d)
+func (sc *scorer) uneven(d dimension, from, to *storeState) bool {
+	high, low := sc.deviation(from, d), sc.deviation(to, d)
 	return high-low > stopBand && (high > stopBand || low < -stopBand)
 }
 
 // weight returns a store's share of a dimension, relative to a normal one.
-func (s *scheduler) weight(st *storeState, d dimension) float64 {
+func (sc *scorer) weight(st *storeState, d dimension) float64 {
 	if !st.usable() {
 		return 0
 	}
-	if st.standing.isLastChoice(s.now) && (d == leaderLoad || d == leaderCount) {
+	if st.standing.isLastChoice(sc.now) && (d == leaderLoad || d == leaderCount) {
 		return 0
 	}
-	if d == replicaBytes || d == replicaLoad && !s.skew.replicas {
+	if d == replicaBytes || d == replicaLoad && !sc.skew.replicas {
 		return 1
 	}
 	return st.clients.room
 }
 
-func (s *scheduler) usableStores() (stores []*storeState) {
+func (s *statistics) usableStores() (stores []*storeState) {
 	for _, st := range s.stores {
 		if st.usable() {
 			stores = append(stores, st)
@@ -116,31 +130,33 @@ func (s *scheduler) usableStores() (stores []*storeState) {
 	return stores
 }
 
-// assessBalance sets the stores' shares and decides which dimensions need balancing.
-func (s *scheduler) assessBalance() {
-	stores := s.usableStores()
-	s.skew.assess(s, stores)
-	floors := amounts{replicaLoad: s.policy.noiseLoad(), replicaBytes: s.policy.regionBytes(), leaderLoad: s.policy.noiseLoad(), leaderCount: 1}
+// assess sets the stores' shares and decides which dimensions need balancing.
+func (sc *scorer) assess() {
+	sc.colocated = sc.colocates()
+	sc.countPartners()
+	stores := sc.usableStores()
+	sc.skew.assess(sc.statistics, stores)
+	floors := amounts{replicaLoad: sc.policy.noiseLoad(), replicaBytes: sc.policy.regionBytes(), leaderLoad: sc.policy.noiseLoad(), leaderCount: 1}
 	for d := range numDimensions {
 		var sum, weights, worst float64
 		for _, st := range stores {
-			sum, weights = sum+st.held[d], weights+s.weight(st, d)
+			sum, weights = sum+st.held[d], weights+sc.weight(st, d)
 		}
-		b, mean := &s.balance[d], sum/max(1, weights)
+		b, mean := &sc.balance[d], sum/max(1, weights)
 		if b.scale = max(mean, floors[d]); d == leaderLoad {
 			b.scale = max(2*mean, floors[d]) // leading is the smaller part of a store's work
 		}
 		for _, st := range stores {
-			st.share[d] = mean * s.weight(st, d)
-			worst = max(worst, math.Abs(s.deviation(st, d)))
+			st.share[d] = mean * sc.weight(st, d)
+			worst = max(worst, math.Abs(sc.deviation(st, d)))
 		}
 		switch {
-		case s.colocated, d.isLoad() && !s.pressed:
+		case sc.colocated, d.isLoad() && !sc.pressed:
 			b.ticks, b.active = 0, false
 		case worst > startBand:
 			b.ticks++
 			b.active = b.active || b.ticks >= sustainTicks
-		case s.settled():
+		case sc.settled():
 			b.ticks, b.active = 0, b.active && worst > stopBand
 		}
 	}
@@ -150,7 +166,7 @@ func (s *scheduler) assessBalance() {
 const candidatesMax = 24
 
 // candidates appends some of a store's regions that pass a filter, busy ones first. Each tick sees others.
-func (s *scheduler) candidates(dst []*regionState, st *storeState, ok func(*regionState) bool) []*regionState {
+func (s *statistics) candidates(dst []*regionState, st *storeState, ok func(*regionState) bool) []*regionState {
 	return sample(sample(dst, st.busy, s.tick, ok), st.regions, s.tick, ok)
 }
 
@@ -163,4 +179,11 @@ func sample(dst, list []*regionState, turn int, ok func(*regionState) bool) []*r
 		}
 	}
 	return dst
+}
+
+// ranked returns the usable stores, the one furthest below its share first.
+func (sc *scorer) ranked(d dimension) []*storeState {
+	stores := sc.usableStores()
+	slices.SortStableFunc(stores, func(a, b *storeState) int { return cmp.Compare(sc.deviation(a, d), sc.deviation(b, d)) })
+	return stores
 }

@@ -4,26 +4,26 @@ import "slices"
 
 // spreadSenders shares the copies of a repair among the surviving voters, by transferring leadership: only leaders
 // send snapshots. The regions that a lost store had often have the same few survivors.
-func (s *scheduler) spreadSenders() {
-	spare := slices.DeleteFunc(s.usableStores(), func(st *storeState) bool { return st.fullness(0) >= diskCritical })
+func (rule *repairRule) spreadSenders() {
+	spare := slices.DeleteFunc(rule.usableStores(), func(st *storeState) bool { return st.fullness(0) >= diskCritical })
 	backlog := map[*storeState]float64{}
 	var waiting []*regionState
-	for _, r := range s.regions {
+	for _, r := range rule.regions {
 		lost := slices.ContainsFunc(r.voters, func(st *storeState) bool { return st.lost })
-		if !lost || r.leader == nil || !slices.ContainsFunc(spare, func(st *storeState) bool { return s.accepts(st, r, diskCritical) }) {
+		if !lost || r.leader == nil || !slices.ContainsFunc(spare, func(st *storeState) bool { return rule.accepts(st, r, diskCritical) }) {
 			continue
 		}
-		r.repairTick = s.tick
+		rule.waiting[r] = true
 		backlog[r.leader] += r.amounts[replicaBytes]
 		waiting = append(waiting, r)
 	}
 	for _, r := range waiting {
-		if !s.canTransfer(r) {
+		if !rule.ops.canTransfer(r) {
 			continue
 		}
 		to, size := r.leader, r.amounts[replicaBytes]
 		for _, st := range r.voters {
-			if s.canRelieve(r.leader, st) && backlog[st] < backlog[to] {
+			if rule.canRelieve(r.leader, st) && backlog[st] < backlog[to] {
 				to = st
 			}
 		}
@@ -31,7 +31,7 @@ func (s *scheduler) spreadSenders() {
 		if backlog[r.leader]-backlog[to] >= 2*size {
 			backlog[r.leader] -= size
 			backlog[to] += size
-			s.transfer(r, to, reasonRepair)
+			rule.ops.transfer(r, to, reasonRepair)
 		}
 	}
 }

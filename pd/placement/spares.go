@@ -6,40 +6,50 @@ import (
 	"braid/pd/pdpb"
 )
 
+// spareRule lets a promoted member keep its share of the replicas that it has, instead of receiving them again.
+//
 // A learner member has a replica of every region while every voter does. Once it is promoted, the regions have more
-// replicas than they need. These are its spares: it keeps its share of them, instead of receiving that again.
+// replicas than they need, and the member's are called spares. The rule moves voters to them, which takes no copy. When
+// no such move is worth making, it clears storeState.spares, and the planner drops the rest.
+type spareRule struct{ shared }
 
-// adoptSpares moves voters to the spares of promoted members, which takes no copy. When no such move is worth making,
-// the planner drops the remaining spares.
-func adoptSpares(s *scheduler) {
-	for _, st := range s.stores {
-		if !st.spares || !st.usable() || !s.settled() {
+// track marks the stores that have spares.
+func (rule *spareRule) track() {
+	for i, st := range rule.stores {
+		learner := rule.dir.Cluster.Members[i].State == pdpb.MemberLearner
+		st.spares = learner || st.spares && st.staying && st.alive && !rule.paused()
+	}
+}
+
+func (rule *spareRule) run() {
+	for _, st := range rule.stores {
+		if !st.spares || !st.usable() || !rule.settled() {
 			continue
 		}
 		for st.receiving < copiesPerStore {
-			m, later := bestAdoption(s, st)
+			m, later := rule.bestAdoption(st)
 			if m.region == nil {
 				st.spares = later || st.receiving > 0 // the running moves may yet fail
 				break
 			}
-			s.move(m.region, m.from, st, "promotion")
+			rule.ops.move(m.region, m.from, st, "promotion")
 		}
 	}
 }
 
 // bestAdoption also reports whether a move is worth making once its region is free for it.
-func bestAdoption(s *scheduler, to *storeState) (best replicaMove, later bool) {
+func (rule *spareRule) bestAdoption(to *storeState) (best replicaMove, later bool) {
 	if to.overfull() {
 		return best, false
 	}
-	for _, r := range s.regions {
-		if !r.HasRole(to.id, pdpb.Learner) || slices.Contains(r.voters, to) || !r.healthy() || s.now < r.heldUntil {
+	for _, r := range rule.regions {
+		if !r.HasRole(to.id, pdpb.Learner) || slices.Contains(r.voters, to) || !r.healthy() || rule.now < r.heldUntil {
 			continue
 		}
 		for _, from := range r.voters {
-			switch gain := s.gain(&r.amounts, replicaDimensions, from, to); {
+			switch gain := rule.score.gain(&r.amounts, replicaDimensions, from, to); {
 			case gain <= best.gain || r.zoneRank(to, from) > r.zoneRank(from, from):
-			case s.balanceable(r):
+			case rule.balanceable(r):
 				best = replicaMove{region: r, from: from, to: to, gain: gain}
 			default:
 				later = true

@@ -1,8 +1,8 @@
 package placement
 
 import (
+	"maps"
 	"math"
-	"slices"
 	"strings"
 
 	"braid/internal/raftid"
@@ -69,19 +69,63 @@ const resultDeclined = "not split because of "
 // Declined reports whether the operator is a split that a store found pointless, which is no failure.
 func (o *Operator) Declined() bool { return strings.HasPrefix(o.Result, resultDeclined) }
 
+// splitRule splits regions that are too large, and, while load is uneven, those with more than one store's share of it.
+// It makes as few parts as will do: more regions mean smaller batches.
+type splitRule struct {
+	shared
+	attempts map[*regionState]splitAttempts
+}
+
+// splitAttempts records the splits that were tried since a region's span last changed.
+type splitAttempts struct {
+	failed [numSplitCauses]*failedSplit
+	// During a move, the split is requested again at the tick next, which is pause ticks after the last request.
+	next, pause int
+}
+
+// track forgets the attempts on regions that have been split or merged.
+func (rule *splitRule) track() {
+	maps.DeleteFunc(rule.attempts, func(r *regionState, _ splitAttempts) bool { return r.spanTick == rule.tick || !rule.listed(r) })
+}
+
+func (rule *splitRule) run() {
+	// Colocated leaders are not balanced, but a split may still give a region more goroutines, or find a hot key.
+	uneven := rule.score.balance[leaderLoad].active || rule.score.balance[replicaLoad].active || rule.score.colocated && rule.pressed
+	part := max(rule.storeLoad(), rule.policy.noiseLoad())
+	for _, r := range rule.regions {
+		shares := 1.5
+		if r.AutoSplit && rule.tick-r.spanTick < smoothingTicks {
+			shares = 3 // under overload, a new part's first rates are far from its lasting share
+		}
+		switch load := r.load.total(); {
+		case uneven && load >= max(shares*part, 2*rule.policy.noiseLoad()) && r.regular && rule.measured(r) && rule.canSplit(r, byLoad):
+			rule.splitByLoad(r, min(int(math.Round(load/part)), loadPartsMax))
+		case rule.policy.SplitBytes > 0 && r.bytes > rule.policy.SplitBytes && rule.canSplit(r, bySize):
+			rule.splitBySize(r, "size")
+		case rule.policy.SplitBytes > 0 && float64(r.keys) > rule.policy.regionKeys() && rule.canSplit(r, bySize):
+			rule.ops.start(r, Operator{Kind: SplitRegion, from: r.leader, byKeys: true, Reason: "keys"})
+		case rule.outgrowsMove(r):
+			rule.splitDuringMove(r)
+		}
+	}
+}
+
 // ObserveSplit takes the response to a Split. Success shows in the directory.
 func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResponse) {
-	if m.scheduler == nil {
-		return
+	if m.scheduler != nil {
+		m.scheduler.splits.observe(req, resp)
 	}
-	r := m.scheduler.region(raftid.GroupID(req.Region))
+}
+
+func (rule *splitRule) observe(req *statspb.SplitRequest, resp *statspb.SplitResponse) {
+	r := rule.region(raftid.GroupID(req.Region))
 	o := r.operator
 	if o == nil || o.Kind != SplitRegion || o.loadParts != int(req.LoadParts) {
 		return
 	}
 	o.responded = o.responded || resp.Outcome == statspb.SplitResponse_SPLIT
 	if reason, failed := splitFailures[resp.Outcome]; failed && r.Epoch == req.Epoch {
-		f, cause := &failedSplit{reason: reason, tick: m.scheduler.tick}, bySize
+		f, cause := &failedSplit{reason: reason, tick: rule.tick}, bySize
 		if len(resp.Keys) > 0 {
 			f.key = resp.Keys[0]
 		}
@@ -99,41 +143,53 @@ func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResp
 			f.extraWork, f.gain = float64(resp.ExtraWork), 1/(1-float64(req.GetRelief()))-1
 			f.stores = o.fewestStores
 		}
-		o.Result, r.unsplit[cause] = resultDeclined+f.reason, f
+		a := rule.attempts[r]
+		a.failed[cause] = f
+		rule.attempts[r] = a
+		o.Result = resultDeclined + f.reason
 	}
 }
 
-func (s *scheduler) requestSplit(o *Operator) {
+// request repeats the requests of the splits that have not begun.
+func (rule *splitRule) request() {
+	for _, o := range rule.ops.running {
+		if o.Kind == SplitRegion && o.region.spanTick <= o.beganTick {
+			rule.requestSplit(o)
+		}
+	}
+}
+
+func (rule *splitRule) requestSplit(o *Operator) {
 	req := &statspb.SplitRequest{Region: uint64(o.Group), Epoch: o.region.Epoch, LoadParts: uint32(o.loadParts), ByKeys: o.byKeys}
 	if o.loadParts > 0 {
-		stores := len(s.usableStores())
+		stores := len(rule.usableStores())
 		// A response may belong to any of the repeated requests.
 		if o.fewestStores == 0 || stores < o.fewestStores {
 			o.fewestStores = stores
 		}
 		// The store is asked even without relief, because its sample also finds hot keys.
 		relief := 0.0
-		if mayGain(o.region, stores, &s.policy) {
+		if mayGain(o.region, stores, &rule.policy) {
 			relief = splitRelief(o.region.load, o.loadParts, len(o.region.voters), stores)
 		}
 		req.Relief = new(float32(relief))
 	}
-	s.round.Splits = append(s.round.Splits, Split{o.From, req})
+	rule.ops.round.Splits = append(rule.ops.round.Splits, Split{o.From, req})
 }
 
 // canSplit does not require a regular region: one whose drain is blocked must not grow without limit.
-func (s *scheduler) canSplit(r *regionState, cause splitCause) bool {
-	f := r.unsplit[cause]
-	return r.operator == nil && r.leader != nil && r.sized() && r.requestedTick != s.tick && !r.Joint() &&
-		r.leader.splitting < splitsPerStore && (f == nil || f.mayRetry(s.tick, len(s.usableStores())))
+func (rule *splitRule) canSplit(r *regionState, cause splitCause) bool {
+	f := rule.attempts[r].failed[cause]
+	return r.operator == nil && r.leader != nil && r.sized() && r.requestedTick != rule.tick && !r.Joint() &&
+		r.leader.splitting < splitsPerStore && (f == nil || f.mayRetry(rule.tick, len(rule.usableStores())))
 }
 
-func (s *scheduler) splitBySize(r *regionState, reason string) {
-	s.start(r, Operator{Kind: SplitRegion, from: r.leader, Reason: reason})
+func (rule *splitRule) splitBySize(r *regionState, reason string) {
+	rule.ops.start(r, Operator{Kind: SplitRegion, from: r.leader, Reason: reason})
 }
 
 // splitByLoad asks the replica that sees most requests. For reads that may be a follower.
-func (s *scheduler) splitByLoad(r *regionState, parts int) {
+func (rule *splitRule) splitByLoad(r *regionState, parts int) {
 	busiest, load := replicaReport{store: r.leader}, 0.0
 	for _, x := range r.reports {
 		if x.store.fresh && x.current() {
@@ -144,115 +200,44 @@ func (s *scheduler) splitByLoad(r *regionState, parts int) {
 	}
 	// The reports may be older than a move, and a store without a replica would never respond.
 	_, present := r.PeerOn(busiest.store.id)
-	if present && load >= 2*s.policy.noiseLoad() { // else the load has ended, and only its average remains
-		s.start(r, Operator{Kind: SplitRegion, from: busiest.store, loadParts: parts, Reason: "load"})
+	if present && load >= 2*rule.policy.noiseLoad() { // else the load has ended, and only its average remains
+		rule.ops.start(r, Operator{Kind: SplitRegion, from: busiest.store, loadParts: parts, Reason: "load"})
 	}
 }
 
 // storeLoad returns the load of a region that would be one store's share of the leaders' work.
-func (s *scheduler) storeLoad() float64 {
+func (s *statistics) storeLoad() float64 {
 	return s.total / float64(max(1, len(s.usableStores())))
 }
 
-// splitRegions splits regions that are too large, and, while load is uneven, those with more than one store's
-// share of it. It makes as few parts as will do: more regions mean smaller batches.
-func (s *scheduler) splitRegions() {
-	// Colocated leaders are not balanced, but a split may still give a region more goroutines, or find a hot key.
-	uneven := s.balance[leaderLoad].active || s.balance[replicaLoad].active || s.colocated && s.pressed
-	part := max(s.storeLoad(), s.policy.noiseLoad())
-	for _, r := range s.regions {
-		shares := 1.5
-		if r.AutoSplit && s.tick-r.spanTick < smoothingTicks {
-			shares = 3 // under overload, a new part's first rates are far from its lasting share
-		}
-		switch load := r.load.total(); {
-		case uneven && load >= max(shares*part, 2*s.policy.noiseLoad()) && r.regular && s.measured(r) && s.canSplit(r, byLoad):
-			s.splitByLoad(r, min(int(math.Round(load/part)), loadPartsMax))
-		case s.policy.SplitBytes > 0 && r.bytes > s.policy.SplitBytes && s.canSplit(r, bySize):
-			s.splitBySize(r, "size")
-		case s.policy.SplitBytes > 0 && float64(r.keys) > s.policy.regionKeys() && s.canSplit(r, bySize):
-			s.start(r, Operator{Kind: SplitRegion, from: r.leader, byKeys: true, Reason: "keys"})
-		case s.outgrowsMove(r) && s.tick >= r.splitAfter:
-			r.splitPause = min(max(1, 2*r.splitPause), retryTicks)
-			r.splitAfter = s.tick + r.splitPause
-			// It is no operator, because the move goes on. The epoch makes a repeated request harmless.
-			req := &statspb.SplitRequest{Region: uint64(r.ID), Epoch: r.Epoch, ByKeys: r.bytes <= s.policy.SplitBytes}
-			s.round.Splits = append(s.round.Splits, Split{r.reportedLeader().id, req})
-		}
+// splitDuringMove requests a split, with growing pauses. That is no operator, because the move goes on. The epoch makes a
+// repeated request harmless.
+func (rule *splitRule) splitDuringMove(r *regionState) {
+	a := rule.attempts[r]
+	if rule.tick < a.next {
+		return
 	}
+	a.pause = min(max(1, 2*a.pause), retryTicks)
+	a.next = rule.tick + a.pause
+	rule.attempts[r] = a
+	req := &statspb.SplitRequest{Region: uint64(r.ID), Epoch: r.Epoch, ByKeys: r.bytes <= rule.policy.SplitBytes}
+	rule.ops.round.Splits = append(rule.ops.round.Splits, Split{r.reportedLeader().id, req})
 }
 
 // outgrowsMove reports whether a region has grown so much that its split cannot wait for the end of a move (K17).
-func (s *scheduler) outgrowsMove(r *regionState) bool {
-	if s.policy.SplitBytes == 0 {
+func (rule *splitRule) outgrowsMove(r *regionState) bool {
+	if rule.policy.SplitBytes == 0 {
 		return false
 	}
-	if float64(r.bytes) < overgrown*s.policy.regionBytes() && float64(r.keys) < overgrown*s.policy.regionKeys() {
+	if float64(r.bytes) < overgrown*rule.policy.regionBytes() && float64(r.keys) < overgrown*rule.policy.regionKeys() {
 		return false
 	}
-	_, requested := s.dir.Cluster.MoveOf(r.ID)
+	_, requested := rule.dir.Cluster.MoveOf(r.ID)
 	moving := requested || r.operator != nil && r.operator.Kind == MoveReplica
 	return moving && r.sized() && !r.Joint() && r.reportedLeader() != nil
 }
 
-// refine halves one region of the fullest store when a dimension stays uneven and no whole region can move.
-func (s *scheduler) refine(d dimension) {
-	stores := s.ranked(d)
-	if s.balance[d].ticks < refineTicks || s.unsettled > 0 || len(s.running) > 0 || len(stores) < 2 {
-		return
-	}
-	if s.tick-s.busyTick < refineTicks {
-		return // regions that rest may yet move
-	}
-	if limitedByClients(stores) || s.balancingWaitsFor() != "" {
-		return
-	}
-	if d == leaderCount && stores[0].pressure.saturatedRecently() {
-		return // it lacks CPU, not regions
-	}
-	if d == leaderCount && s.partners.preferred {
-		return // both halves would stay in the set that has too many regions
-	}
-	from, loadMin := stores[len(stores)-1], max(s.storeLoad()/3, 2*s.policy.noiseLoad())
-	cause, key := bySize, replicaBytes
-	if d.isLoad() {
-		cause, key = byLoad, d
-	}
-	var best *regionState
-	for _, r := range from.regions {
-		if !s.balanceable(r) || !s.canSplit(r, cause) || best != nil && r.amounts[key] <= best.amounts[key] {
-			continue
-		}
-		// The halves of a third of the limit are too large to be merged again.
-		large := s.policy.SplitBytes > 0 && r.bytes > s.policy.SplitBytes/3 && len(s.regions) < fewRegions*len(stores)
-		// Leaders are counted only once load has spread them, so such a split is one by load in effect (K6).
-		large = large && (d != leaderCount || mayGain(r, len(s.usableStores()), &s.policy))
-		busy := r.load.total() >= loadMin && s.deviation(from, d) > refineBand+s.margin()
-		if (cause == bySize && large || cause == byLoad && busy) && s.halfHelps(d, r, from, stores) {
-			best = r
-		}
-	}
-	switch {
-	case best == nil:
-	case cause == byLoad:
-		s.splitByLoad(best, 2)
-	default:
-		s.splitBySize(best, d.String())
-	}
-}
-
-// halfHelps reports whether another store could take half of a region.
-func (s *scheduler) halfHelps(d dimension, r *regionState, from *storeState, stores []*storeState) bool {
-	var half amounts
-	half[d] = r.amounts[d] / 2
-	if d == leaderLoad || d == leaderCount {
-		return r.leader == from && slices.ContainsFunc(r.voters, func(to *storeState) bool {
-			return s.canRelieve(from, to) && (d == leaderCount || s.gain(&half, leaderDimensions, from, to) > 0)
-		})
-	}
-	half[replicaLoad], half[replicaBytes] = r.amounts[replicaLoad]/2, r.amounts[replicaBytes]/2
-	return slices.ContainsFunc(stores, func(to *storeState) bool {
-		allowed := s.partners.strangers(to, r.voters, from) == 0 || s.worthPartners(d, from, to)
-		return allowed && s.mayMove(r, from, to) && !s.overloads(&half, from, to) && s.gain(&half, replicaDimensions, from, to) > 0
-	})
+// recent reports whether a failure is still worth showing. While its cause lasts, retries renew it.
+func (rule *splitRule) recent(f *failedSplit) bool {
+	return f != nil && rule.tick-f.tick < 2*retryTicks
 }

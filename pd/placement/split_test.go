@@ -87,7 +87,7 @@ func TestSplitNeedsAReplicaOnItsStore(t *testing.T) {
 		if r.operator = nil; movedAway {
 			r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p pdpb.Peer) bool { return p.Store == r.leader.id })
 		}
-		if s.splitByLoad(r, 2); (r.operator == nil) != movedAway {
+		if s.splits.splitByLoad(r, 2); (r.operator == nil) != movedAway {
 			t.Errorf("the reporting replica moved away: %v; the operator is %v", movedAway, r.operator)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"braid/internal/raftid"
 	"braid/pd/membership"
+	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/pdpb/statspb"
 )
@@ -35,6 +36,27 @@ func (l Load) onLeader() float64 { return l.Writes + l.Leases }
 // plus returns l + factor*o.
 func (l Load) plus(o Load, factor float64) Load {
 	return Load{l.Writes + factor*o.Writes, l.Reads + factor*o.Reads, l.Leases + factor*o.Leases}
+}
+
+// statistics is what the scheduler knows of the stores and regions, as of its last tick.
+type statistics struct {
+	policy Policy
+	self   raftid.StoreID
+	dir    *order.Directory
+	now    time.Duration
+	tick   int
+
+	storeByID  map[raftid.StoreID]*storeState
+	regionByID map[raftid.GroupID]*regionState
+	stores     []*storeState  // the members, by id
+	regions    []*regionState // in key order
+	pd         regionState    // the placement group, which has no load or size
+	zones      int
+	total      float64 // requests per second, smoothed
+	fading     bool    // the load has fallen far below that average
+	pressed    bool    // load counts, because a store is under pressure
+	grownTick  int     // when a store last began to take replicas, or zero
+	unsettled  int     // regions whose load or size is unknown or about to change
 }
 
 type storeState struct {
@@ -71,7 +93,7 @@ type storeState struct {
 	receiving, sending         float64 // in copy weights
 	splitting, transfersAway   int
 
-	index  int     // in scheduler.stores
+	index  int     // in statistics.stores
 	shared []int32 // how many regions it shares with the store of each index
 }
 
@@ -110,17 +132,10 @@ type regionState struct {
 	// regular is set if the planner has nothing to do for the region.
 	regular       bool
 	requestedTick int // when the member table last had a move or merge of it
-	repairTick    int // when it last waited for its turn in a repair
 
 	operator, last *Operator // running, and finished
 	heldUntil      time.Duration
-	changedAt      time.Duration // when it was last split, moved or warm
-	left           *storeState   // by its last move,
-	leftAt         time.Duration // at this time
-	transferAfter  int           // a tick
-	unsplit        [numSplitCauses]*failedSplit
-	// During a move, a split is requested again at the tick splitAfter, which is splitPause after the last request.
-	splitAfter, splitPause int
+	transferAfter  int // a tick
 }
 
 func (r *regionState) sized() bool { return r.sizeEpoch >= r.spanEpoch }
@@ -130,19 +145,22 @@ func (r *regionState) hasLiveQuorum() bool {
 }
 
 // measured reports whether a region's leader, size and load are known.
-func (s *scheduler) measured(r *regionState) bool {
+func (s *statistics) measured(r *regionState) bool {
 	return r.leader != nil && r.sized() && s.tick-r.spanTick >= blindTicks+warmTicks-1
 }
+
+// listed reports whether the directory has a region. One that was merged away is gone.
+func (s *statistics) listed(r *regionState) bool { return r.listedTick == s.tick }
 
 // free reports whether an operator can start on a region.
 func (r *regionState) free() bool { return r.regular && r.operator == nil && r.leader != nil }
 
 // balanceable reports whether a region may be moved merely to even out the stores.
-func (s *scheduler) balanceable(r *regionState) bool {
+func (s *statistics) balanceable(r *regionState) bool {
 	return r.free() && s.measured(r) && s.now >= r.heldUntil
 }
 
-func (s *scheduler) region(id raftid.GroupID) *regionState {
+func (s *statistics) region(id raftid.GroupID) *regionState {
 	if id == raftid.PDGroup {
 		return &s.pd
 	}
@@ -196,8 +214,8 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 	}
 }
 
-// trackStores brings the stores up to date and polls them.
-func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
+// trackStores brings the stores up to date, and returns the polls for those that run.
+func (s *statistics) trackStores(alive func(raftid.StoreID) bool) (polls []StatsPoll) {
 	for _, st := range s.stores {
 		st.alive, st.fresh = false, false // unless it is still a member
 	}
@@ -212,7 +230,7 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 		s.stores, s.storeByID[m.ID] = append(s.stores, st), st
 		if st.alive = alive(m.ID); st.alive {
 			st.aliveAt = s.now
-			s.round.Stats = append(s.round.Stats, StatsPoll{m.ID, &statspb.StatsRequest{Since: st.sequence, WithholdsLeaders: true}})
+			polls = append(polls, StatsPoll{m.ID, &statspb.StatsRequest{Since: st.sequence}})
 		} else {
 			st.standing.catchingUp = true // its last report may still count as fresh when it returns
 		}
@@ -221,7 +239,6 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 			s.grownTick = s.tick
 		}
 		st.staying = staying
-		st.spares = m.State == pdpb.MemberLearner || st.spares && staying && st.alive && !s.paused()
 		st.fresh = st.alive && st.generation > 0 && s.tick-st.reportedTick <= staleTicks
 		st.lost = s.policy.RepairAfter > 0 && s.now-st.aliveAt >= s.policy.RepairAfter
 		if _, ok := zones[st.zoneName]; !ok {
@@ -230,10 +247,11 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 		st.zone = zones[st.zoneName]
 	}
 	s.zones = len(zones) - 1
+	return polls
 }
 
 // trackRegions brings the regions up to date with the directory and the reports.
-func (s *scheduler) trackRegions() {
+func (s *statistics) trackRegions() {
 	c := s.dir.Cluster
 	for _, m := range c.Moves {
 		s.region(m.Group).requestedTick = s.tick
@@ -253,10 +271,8 @@ func (s *scheduler) trackRegions() {
 			r.scans = s.regions[i-1].scans // or the new part of a busy region would seem idle
 		}
 		if r.Descriptor == nil || r.Epoch != d.Epoch && !bytes.Equal(r.Span.End, d.Span.End) {
-			r.spanTick, r.spanEpoch, r.changedAt, r.sum, r.clusterSum = s.tick, d.Epoch, s.now, Load{}, 0
-			r.scoredLoad = Load{}
-			clear(r.unsplit[:])
-			r.splitAfter, r.splitPause = 0, 0
+			r.spanTick, r.spanEpoch = s.tick, d.Epoch
+			r.sum, r.clusterSum, r.scoredLoad = Load{}, 0, Load{}
 		}
 		s.trackPeers(r, d, want)
 		r.readReports()
@@ -274,11 +290,11 @@ func (s *scheduler) trackRegions() {
 }
 
 // votersWanted returns how many voters a group should have (N1).
-func (s *scheduler) votersWanted(group raftid.GroupID) int {
+func (s *statistics) votersWanted(group raftid.GroupID) int {
 	return membership.VotersWanted(s.dir, group)
 }
 
-func (s *scheduler) trackPeers(r *regionState, d *pdpb.Descriptor, want int) {
+func (s *statistics) trackPeers(r *regionState, d *pdpb.Descriptor, want int) {
 	r.Descriptor, r.listedTick, r.voters, r.regular = d, s.tick, r.voters[:0], r.requestedTick != s.tick
 	for _, p := range d.Peers {
 		switch st := s.storeByID[p.Store]; {
@@ -317,7 +333,7 @@ func (r *regionState) reportedLeader() *storeState {
 
 // addDeferred turns the writes that regions have received into their demand. Under overload the backlog gathers at
 // whichever region is slowest, which then seems idle, and later busy. Balancing that would never end.
-func (s *scheduler) addDeferred() {
+func (s *statistics) addDeferred() {
 	for _, st := range s.stores {
 		for id, rate := range st.deferred {
 			if r := s.regionByID[raftid.GroupID(id)]; st.fresh && r != nil && r.listedTick == s.tick {
@@ -328,7 +344,7 @@ func (s *scheduler) addDeferred() {
 }
 
 // smooth replaces each region's load by its recent share of the cluster's recent load.
-func (s *scheduler) smooth() {
+func (s *statistics) smooth() {
 	const weight, negligible = 1.0 / smoothingTicks, 1e-3
 	var total float64
 	for _, r := range s.regions {
@@ -352,13 +368,13 @@ func (s *scheduler) smooth() {
 	}
 }
 
-// tally adds up what each store will hold once the running operators are done.
-func (s *scheduler) tally() {
+// tally adds up what each store holds. operators.chargeAll then adds the effects of the running operators.
+func (s *statistics) tally() {
 	for _, st := range s.stores {
 		st.held, st.regions, st.busy = amounts{}, st.regions[:0], st.busy[:0]
 		st.diskIncoming, st.diskOutgoing, st.receiving, st.sending, st.splitting, st.transfersAway = 0, 0, 0, 0, 0, 0
 	}
-	s.unsettled, s.count = 0, [numOperatorKinds]int{}
+	s.unsettled = 0
 	busy := 4 * s.total / float64(len(s.regions))
 	for _, r := range s.regions {
 		r.amounts = s.amountsOf(r)
@@ -376,19 +392,11 @@ func (s *scheduler) tally() {
 		}
 	}
 	s.estimateExpansion()
-	for _, o := range s.running {
-		s.charge(o)
-	}
-	for _, o := range s.round.Finished {
-		if o.Kind == MoveReplica && o.Result == ResultDone {
-			o.to.diskIncoming += float64(o.region.bytes) // the store's report is older than the directory
-		}
-	}
 }
 
 // estimateExpansion relates region sizes, which are compressed, to quotas, which are not. It uses the cluster's
 // average, because an empty store has no ratio of its own.
-func (s *scheduler) estimateExpansion() {
+func (s *statistics) estimateExpansion() {
 	var logical, stored float64
 	for _, st := range s.stores {
 		if !st.fresh {
@@ -403,3 +411,8 @@ func (s *scheduler) estimateExpansion() {
 		st.expansion = max(1, logical/max(1, stored))
 	}
 }
+
+func (s *statistics) paused() bool { return s.dir.Cluster.Paused }
+
+// settled reports whether enough is known about the regions to compare stores (K1).
+func (s *statistics) settled() bool { return 8*s.unsettled < len(s.regions) }

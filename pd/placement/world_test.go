@@ -319,11 +319,11 @@ func (w *world) converge(limit time.Duration) {
 		if w.now-logged >= 2*time.Minute && w.dir.Cluster != nil {
 			logged = w.now
 			low, high := w.spread(w.holdings(), 2, replicaBytes)
-			w.t.Logf("%v: bytes %+.0f%% to %+.0f%% of the mean, %d operators running", w.now-began, 100*low, 100*high, len(w.memory.scheduler.running))
+			w.t.Logf("%v: bytes %+.0f%% to %+.0f%% of the mean, %d operators running", w.now-began, 100*low, 100*high, len(w.memory.scheduler.ops.running))
 		}
-		if w.advance(w.policy.Interval); len(w.memory.scheduler.running) > 0 {
+		if w.advance(w.policy.Interval); len(w.memory.scheduler.ops.running) > 0 {
 			if busy = w.now; busy-began > limit {
-				w.t.Fatalf("after %v, operators still run: %v", limit, w.memory.scheduler.running[0])
+				w.t.Fatalf("after %v, operators still run: %v", limit, w.memory.scheduler.ops.running[0])
 			}
 		}
 	}

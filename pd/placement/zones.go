@@ -27,7 +27,7 @@ func (r *regionState) zoneRank(st, except *storeState) int {
 
 // markMinorZone finds the smaller zone of a cluster that has exactly two (K18). It counts voting members whether or not
 // they run. Where that does not decide, the zone with fewer majorities stays the minor one, so that nothing moves.
-func markMinorZone(s *scheduler) {
+func (s *statistics) markMinorZone() {
 	members, uncertain := map[string]int{}, len(membership.Replacements(s.dir.Cluster))
 	for i, st := range s.stores {
 		switch {
@@ -60,7 +60,7 @@ func majoritiesIn(regions []*regionState, zone string) (n int) {
 }
 
 // crowded returns the fullest of a group's voters in the zone that has too many, or nil if no two share one.
-func (s *scheduler) crowded(r *regionState) (from *storeState) {
+func (s *statistics) crowded(r *regionState) (from *storeState) {
 	for _, st := range r.voters {
 		if r.crowding(st, st) == 0 || r == &s.pd && st.id == s.self {
 			continue
@@ -72,23 +72,25 @@ func (s *scheduler) crowded(r *regionState) (from *storeState) {
 	return from
 }
 
-// spreadZones moves a replica wherever another zone has at least two fewer of its group, or the minor zone has more
-// than the other.
-func (s *scheduler) spreadZones() {
-	if s.zones == 0 {
+// zoneRule moves a replica if another zone has at least two fewer of its group, or if the minor zone has more than the
+// other.
+type zoneRule struct{ shared }
+
+func (rule *zoneRule) run() {
+	if rule.zones == 0 {
 		return
 	}
-	oneEach := s.usableStores()
+	oneEach := rule.usableStores()
 	slices.SortStableFunc(oneEach, func(a, b *storeState) int { return a.zone - b.zone })
 	oneEach = slices.CompactFunc(oneEach, func(a, b *storeState) bool { return a.zone == b.zone })
-	s.eachMovable(func(r *regionState) bool {
-		from := s.crowded(r)
+	rule.eachMovable(func(r *regionState) bool {
+		from := rule.crowded(r)
 		better := func(st *storeState) bool { return st != nil && r.zoneRank(st, from) < r.zoneRank(from, from) }
-		if from == nil || s.now < r.heldUntil || !r.healthy() || !slices.ContainsFunc(oneEach, better) {
+		if from == nil || rule.now < r.heldUntil || !r.healthy() || !slices.ContainsFunc(oneEach, better) {
 			return false
 		}
-		if to := s.target(r, from, diskAccepts); better(to) {
-			s.move(r, from, to, "zones")
+		if to := rule.score.target(r, from, diskAccepts); better(to) {
+			rule.ops.move(r, from, to, "zones")
 		}
 		return true
 	})
