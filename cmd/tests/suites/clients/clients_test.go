@@ -89,7 +89,7 @@ func TestClients(t *testing.T) {
 			for _, p := range s.probes {
 				t.Run(p.name, func(t *testing.T) {
 					s.await(t, p, map[string]outcome{firstKey: e.first, secondKey: e.second, lease: e.lease})
-					s.checkWrite(t, p, e.mayRefuseWrites)
+					s.checkWrite(t, p, e.write)
 				})
 			}
 			s.checkNoBusyLoop()
@@ -218,7 +218,7 @@ func (s *scene) hasOutcome(t *testing.T, p *probe, subject string, want outcome)
 	return complete
 }
 
-func (s *scene) checkWrite(t *testing.T, p *probe, mayRefuse bool) {
+func (s *scene) checkWrite(t *testing.T, p *probe, want writeOutcome) {
 	t.Helper()
 	bounds.Eventually(t, "the write", func(context.Context) error {
 		if len(p.reports(written, ""))+len(p.reports(refused, "")) == 0 {
@@ -229,8 +229,11 @@ func (s *scene) checkWrite(t *testing.T, p *probe, mayRefuse bool) {
 	if heard := p.errors(); heard != "" {
 		t.Log(heard)
 	}
-	if refusals := p.reports(refused, ""); len(refusals) > 0 && !mayRefuse {
+	switch refusals := p.reports(refused, ""); {
+	case want == succeeds && len(refusals) > 0:
 		t.Errorf("the write failed: %s", refusals)
+	case want == isDenied && len(refusals) == 0:
+		t.Error("a client without permission has written")
 	}
 }
 

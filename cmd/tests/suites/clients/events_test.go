@@ -17,7 +17,7 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
-// event is something that happens to a cluster, with its effect on every client. The outcomes default to goesOn.
+// event is something that happens to a cluster, with its effect on every client. By default it has none.
 type event struct {
 	name    string
 	members int // 1 by default
@@ -25,17 +25,26 @@ type event struct {
 	happen  func(*scene)
 
 	first, second, lease outcome
-	mayRefuseWrites      bool
+	write                writeOutcome
 }
+
+// writeOutcome is what must become of the write that follows an event.
+type writeOutcome int
+
+const (
+	succeeds writeOutcome = iota
+	mayFail
+	isDenied
+)
 
 var events = []event{
 	{name: "returned permission", logIn: true, happen: widenRole},
 	{name: "lost permission", logIn: true, happen: revokeFirstKey, first: ends, second: resumes},
-	{name: "deleted user", logIn: true, happen: deleteUsers, first: ends, second: ends, lease: resumesOrErr, mayRefuseWrites: true},
-	{name: "auth enable", happen: enableAuth, first: ends, second: ends, lease: resumesOrErr, mayRefuseWrites: true},
-	{name: "restore", happen: restore, first: ends, second: ends, lease: ends, mayRefuseWrites: true},
-	{name: "overload", happen: overload, mayRefuseWrites: true},
-	{name: "lost data", members: 3, happen: deleteData, first: resumesOrErr, second: resumesOrErr, lease: resumesOrErr, mayRefuseWrites: true},
+	{name: "deleted user", logIn: true, happen: deleteUsers, first: ends, second: ends, lease: resumesOrErr, write: isDenied},
+	{name: "auth enable", happen: enableAuth, first: ends, second: ends, lease: resumesOrErr, write: isDenied},
+	{name: "restore", happen: restore, first: ends, second: ends, lease: ends, write: mayFail},
+	{name: "overload", happen: overload, write: mayFail},
+	{name: "lost data", members: 3, happen: deleteData, first: resumesOrErr, second: resumesOrErr, lease: resumesOrErr, write: mayFail},
 }
 
 // widenRole changes a role as Terraform does, with writes in between.

@@ -60,7 +60,7 @@ func startPython(p *probe) { runScript(p, debianPython, "probe.py") }
 
 func startNPM(p *probe) {
 	read := func(name string) []byte {
-		return tc.Value(os.ReadFile(filepath.Join("..", "applications", "testdata", "npm", name)))(p.T)
+		return tc.Value(os.ReadFile(filepath.Join("../applications/testdata/npm", name)))(p.T)
 	}
 	dir := tc.Value(install.Cached("npm-etcd3", install.NPM{Package: read("package.json"), Lock: read("package-lock.json")}))(p.T)
 	runScript(p, "node", "probe.js", "NODE_PATH="+filepath.Join(dir, "node_modules"))
