@@ -187,18 +187,13 @@ func TestRestoreShares(t *testing.T) {
 	if restoredKeys != 3*keys || restoredLeases != 3*leaseCount {
 		t.Errorf("the members hold %d keys and %d leases, want three copies of each", restoredKeys, restoredLeases)
 	}
-	// Release 0.8 reads formats up to 2. It would bootstrap with other shares, but can take over afterwards.
-	checkFormat := func(want int) {
-		t.Helper()
-		for _, n := range to.nodes {
-			if text := mustDo[[]byte](t)(os.ReadFile(filepath.Join(n.cfg.DataDir, datadir.RestoredFile))); !strings.Contains(string(text), fmt.Sprintf(`"Format": %d,`, want)) {
-				t.Errorf("%s has %s, want format %d", n.cfg.Name, text, want)
-			}
+	// Release 0.8 must refuse the directories, because it would bootstrap with other shares.
+	for _, n := range to.nodes {
+		if text := mustDo[[]byte](t)(os.ReadFile(filepath.Join(n.cfg.DataDir, datadir.RestoredFile))); !strings.Contains(string(text), `"Format": 3,`) {
+			t.Errorf("%s has %s, want format 3", n.cfg.Name, text)
 		}
 	}
-	checkFormat(3)
 	to.start(to.nodes...)
-	checkFormat(2)
 	to.restart(to.nodes[0])
 	var chosen []string
 	for _, d := range to.nodes[0].n.oracle.Regions() {

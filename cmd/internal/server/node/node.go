@@ -265,7 +265,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.awaitLeaders(ctx); err != nil {
 		return err
 	}
-	if err := n.finishRestore(ctx); err != nil {
+	if err := n.awaitRaise(ctx); err != nil {
 		return err
 	}
 	if err := n.repair.StartChecks(ctx); err != nil {

@@ -49,14 +49,6 @@ func (n *Node) importEtcd(ctx context.Context) error {
 	return im.Run(ctx)
 }
 
-// finishRestore runs once the cluster exists, and before the node serves.
-func (n *Node) finishRestore(ctx context.Context) error {
-	if err := datadir.ForgetShares(n.cfg.DataDir, n.restored); err != nil {
-		n.log.Warn("failed to update restored.json; release 0.8 will refuse this data directory", zap.Error(err))
-	}
-	return n.awaitRaise(ctx)
-}
-
 // awaitRaise keeps the founder of a restored single-group cluster from serving the restored revision.
 func (n *Node) awaitRaise(ctx context.Context) error {
 	if n.restored == nil || n.restored.RaiseAbove == 0 || n.oracle.MultiGroup() {

@@ -89,8 +89,7 @@ const (
 	// shareFormat is for a file with Replicas. A release that ignored the field would serve missing ranges as empty.
 	// It is also for one with AutoSplitKeys, because release 0.1 cannot decode the descriptors of such regions.
 	shareFormat = 2
-	// sizedShareFormat is for a file with Shares, until the cluster has bootstrapped. Release 0.8 would ignore them, and
-	// so serve missing ranges as empty.
+	// sizedShareFormat is for a file with Shares. Release 0.8 would ignore them, and so serve missing ranges as empty.
 	sizedShareFormat = 3
 )
 
@@ -139,7 +138,7 @@ func WriteRestored(dir string, r *Restored) error {
 	if len(r.Shares) > 0 {
 		format = sizedShareFormat
 	}
-	data, err := encodeRestored(format, r)
+	data, err := json.MarshalIndent(restoredFile{format, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.SplitKeys, r.AutoSplitKeys, r.Origin}, "", "  ")
 	if err != nil {
 		return err
 	}
@@ -147,26 +146,6 @@ func WriteRestored(dir string, r *Restored) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(data)
+	_, err = f.Write(append(data, '\n'))
 	return errors.Join(err, f.Sync(), f.Close(), wal.OS.SyncDir(dir))
-}
-
-func encodeRestored(format int, r *Restored) ([]byte, error) {
-	data, err := json.MarshalIndent(restoredFile{format, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.SplitKeys, r.AutoSplitKeys, r.Origin}, "", "  ")
-	return append(data, '\n'), err
-}
-
-// ForgetShares drops the Shares of a cluster that has bootstrapped. Its directory has the placement from then on, and
-// release 0.8 can open the data directory.
-func ForgetShares(dir string, r *Restored) error {
-	if r == nil || len(r.Shares) == 0 {
-		return nil
-	}
-	rest := *r
-	rest.Shares = nil
-	data, err := encodeRestored(shareFormat, &rest)
-	if err != nil {
-		return err
-	}
-	return ReplaceFile(filepath.Join(dir, RestoredFile), data)
 }
