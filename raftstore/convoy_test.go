@@ -55,8 +55,6 @@ func (n *convoyNode) OnDown(func(raftid.StoreID))               {}
 func (n *convoyNode) HandleSnapshot(func(context.Context, raftid.StoreID, raftid.GroupID, []byte, io.Reader) error) {
 }
 
-func (n *convoyNode) TakesCompressedSnapshots(raftid.StoreID) bool { return true }
-
 func (n *convoyNode) SendSnapshot(context.Context, raftid.StoreID, raftid.GroupID, []byte, func(io.Writer) error) error {
 	return errors.ErrUnsupported
 }

@@ -27,8 +27,6 @@ type Transport interface {
 	SendHeartbeats(to raftid.StoreID, batch []byte) bool
 	// SendSnapshot streams a snapshot and returns after the receiver took or refused it.
 	SendSnapshot(ctx context.Context, to raftid.StoreID, group raftid.GroupID, header []byte, src func(io.Writer) error) error
-	// TakesCompressedSnapshots reports whether a store has said so. Release 0.8 does not take them.
-	TakesCompressedSnapshots(raftid.StoreID) bool
 	// HandleRaft, HandleSnapshot and OnDown register the receiver. A handler of batches is
 	// called on the stream's goroutine and keeps nothing of the batch; a snapshot's handler
 	// reads until io.EOF, and its error refuses the snapshot; OnDown is called when a store has

@@ -76,12 +76,8 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 		finish(fmt.Errorf("raftstore: no store is known for replica %d", to))
 		return
 	}
-	var header []byte
-	if s.cfg.Transport.TakesCompressedSnapshots(store) {
-		header = append(header, compressedTag)
-		snap.Source.SnapshotSource = compressedSource{snap.Source.SnapshotSource}
-	}
-	header = raftwire.AppendMessage(append(header, raftwire.Version), snap.Message)
+	snap.Source.SnapshotSource = compressedSource{snap.Source.SnapshotSource}
+	header := raftwire.AppendMessage([]byte{compressedTag, raftwire.Version}, snap.Message)
 	if !s.task(func() {
 		finish(s.cfg.Transport.SendSnapshot(r.ctx, store, r.id, header, func(w io.Writer) error {
 			return snap.Source.WriteTo(r.ctx, r.throttle(w, s.outRate, s.cfg.SnapshotPacer))
@@ -94,6 +90,7 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 // receiveSnapshot stages an incoming snapshot on the stream's goroutine and hands it to the
 // group.
 func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group raftid.GroupID, header []byte, in io.Reader) error {
+	// Release 0.9 does not compress a snapshot that precedes its first handshake with this store.
 	header, compressed := bytes.CutPrefix(header, []byte{compressedTag})
 	if len(header) == 0 || header[0] != raftwire.Version {
 		return fmt.Errorf("%w: snapshot header", raftwire.ErrMalformed)

@@ -139,8 +139,6 @@ divide the keys among several files.`,
 	f.BoolVar(&markCompacted, "mark-compacted", false, "accepted for compatibility with etcdutl: every restore without --keep-revision compacts")
 	f.BoolVar(&o.KeepRevision, "keep-revision", false, "keep the revision and the history, and let clients renew their leases; only if no client has seen a later write")
 	f.BoolVar(&o.SkipHash, "skip-hash-check", false, "accept a file without a checksum, such as etcd's member/snap/db")
-	f.Bool("current-format", false, "ignored: every restore writes the current format")
-	f.Lookup("current-format").Hidden = true
 	f.String("wal-dir", "", "ignored: the WAL is created at the first start, so pass this flag there")
 	f.Uint64("initial-memory-map-size", 0, "ignored; accepted for compatibility with etcdutl")
 	f.AddFlagSet(member)

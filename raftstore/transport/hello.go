@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"braid/internal/raftid"
@@ -99,10 +100,6 @@ func (p *peer) admit(h *hello) error {
 	return p.t.cfg.Admit(p.id)
 }
 
-func (p *peer) oldReleaseError() error {
-	return fmt.Errorf("member %s %w, and must be upgraded to work with member %s", p.id, ErrOldRelease, p.t.cfg.Self)
-}
-
 // agree compares what all stores must have in common.
 func (t *Transport) agree(h *hello) error {
 	if h.terms == t.cfg.Terms {
@@ -112,7 +109,7 @@ func (t *Transport) agree(h *hello) error {
 }
 
 // checkReply is the dialer's half: is this the store it looked for?
-func (p *peer) checkReply(b []byte) error {
+func (p *peer) checkReply(b []byte, header metadata.MD) error {
 	h, err := decodeHello(b)
 	if err != nil {
 		return err
@@ -123,7 +120,10 @@ func (p *peer) checkReply(b []byte) error {
 	if err := p.admit(&h); err != nil {
 		return err
 	}
-	return p.t.agree(&h)
+	if err := p.t.agree(&h); err != nil {
+		return err
+	}
+	return p.checkRelease(header, h.incarnation)
 }
 
 func (t *Transport) hello(to raftid.StoreID) []byte {

@@ -28,9 +28,6 @@ type Gatekeeper interface {
 // A Responder is Gatekeeper.Respond.
 type Responder func(ctx context.Context, request []byte) ([]byte, error)
 
-// ErrOldRelease refuses a peer that lacks introductions or claims. Nothing else tells the releases before 0.8 apart.
-var ErrOldRelease = errors.New("runs a release before 0.8")
-
 // ErrWrongPeer means that a peer's address leads to another node, as while DNS lags. That node's response says nothing
 // about this store, so it is not reported to Config.Refused. Gatekeeper.Introduce may wrap it.
 var ErrWrongPeer = errors.New("another node responds at the peer's address")

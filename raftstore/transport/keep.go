@@ -218,11 +218,11 @@ func (p *peer) say(method, said string, err error, isNew bool) string {
 	}
 	switch {
 	case err == nil:
-		p.t.log.Info("connected to a peer", zap.Stringer("store", p.id))
+		p.t.log.Info("connected to a peer", zap.Stringer("store", p.id), zap.Stringp("release", p.release.Load()))
 	case refused:
 		p.t.log.Error("peer refused this node", zap.Stringer("store", p.id), zap.String("reason", what))
 	case errors.Is(err, ErrOldRelease):
-		p.t.log.Error("refusing a peer that runs a release before 0.8; upgrade it", zap.Stringer("store", p.id))
+		p.t.log.Error("refusing a peer that runs a release before 0.9; upgrade it to 0.9 first", zap.Stringer("store", p.id))
 	case errors.Is(err, ErrWrongPeer):
 		p.t.log.Error("peer URL leads to another node; retrying until DNS or the URL is corrected", zap.Stringer("store", p.id), zap.Error(err))
 	case expected:

@@ -168,10 +168,6 @@ func (p *peer) runLink(cancel context.CancelFunc, s messageStream, send func() e
 }
 
 func (p *peer) receiveLink(s messageStream, probed probeHandler) error {
-	p.life.Lock()
-	incarnation := p.life.incarnation
-	p.life.Unlock()
-	claimed := false
 	for {
 		var b []byte
 		if err := s.RecvMsg(&b); err != nil {
@@ -183,13 +179,8 @@ func (p *peer) receiveLink(s messageStream, probed probeHandler) error {
 		err := eachFrame(b, func(kind Kind, payload []byte) {
 			switch kind {
 			case kindProbe:
-				if !claimed {
-					malformed = p.refuseOldRelease(incarnation)
-					return
-				}
 				malformed = errors.Join(malformed, p.receiveProbe(payload, probed))
 			case kindClaim:
-				claimed = true
 				malformed = errors.Join(malformed, p.receiveClaim(payload))
 			case kindDialBack:
 				malformed = errors.Join(malformed, p.dialBack(payload))
@@ -201,15 +192,6 @@ func (p *peer) receiveLink(s messageStream, probed probeHandler) error {
 			return err
 		}
 	}
-}
-
-// refuseOldRelease ends the streams of a process that sends probes without claims, and refuses its handshakes.
-func (p *peer) refuseOldRelease(incarnation uint64) error {
-	if incarnation != 0 { // otherwise it has yet to dial this store
-		p.oldIncarnation.Store(incarnation)
-		p.disconnect()
-	}
-	return p.oldReleaseError()
 }
 
 func (p *peer) receiveProbe(payload []byte, probed probeHandler) error {

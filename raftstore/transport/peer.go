@@ -69,9 +69,9 @@ type peer struct {
 	probeNow, pingNow chan struct{}
 	// greetedFresh is set when a handshake says that the peer has no history, until Recheck.
 	greetedFresh atomic.Bool
-	// takesCompressed is set if the last handshake said that the peer takes compressed snapshots.
-	takesCompressed atomic.Bool
-	// oldIncarnation is the last process of the peer that ran a release before 0.8, or zero.
+	// release is that of the peer's last reply to a handshake, or nil.
+	release atomic.Pointer[string]
+	// oldIncarnation is the last process of the peer that was refused with ErrOldRelease, or zero.
 	oldIncarnation atomic.Uint64
 
 	alive   atomic.Bool
@@ -192,9 +192,7 @@ func (p *peer) handshake(ctx context.Context, conn *grpc.ClientConn, method stri
 	if err != nil {
 		return nil, err
 	}
-	if method == methodCalls {
-		ctx = metadata.AppendToOutgoingContext(ctx, resumableKey, "1")
-	}
+	ctx = metadata.AppendToOutgoingContext(ctx, releaseKey, p.t.cfg.Release)
 	s, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
 	if err != nil {
 		return nil, err
@@ -211,14 +209,13 @@ func (p *peer) handshake(ctx context.Context, conn *grpc.ClientConn, method stri
 	if err := s.RecvMsg(&b); err != nil {
 		return nil, err
 	}
-	if err := p.checkReply(b); err != nil {
-		return nil, err
-	}
 	header, err := s.Header()
 	if err != nil {
 		return nil, err
 	}
-	p.takesCompressed.Store(len(header.Get(compressedSnapshotsKey)) > 0)
+	if err := p.checkReply(b, header); err != nil {
+		return nil, err
+	}
 	return s, nil
 }
 

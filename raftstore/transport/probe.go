@@ -10,7 +10,7 @@ import (
 	"braid/raftstore/route"
 )
 
-// The flags of a probe. Unknown ones are ignored. Release 0.8 also sets 1 << 6, which repeats a part of its claim.
+// The flags of a probe. Unknown ones are ignored.
 const (
 	probeStalled      = 1 << 0 // the sender cannot write; see Config.Stalled
 	probeTwoWay       = 1 << 1 // the sender's probes on this link are known to arrive

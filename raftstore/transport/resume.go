@@ -17,9 +17,6 @@ import (
 // a new sequence. The acceptor responds with its own count plus one, or with 0 if it has started the new one. Every
 // later message begins with its sender's uvarint count, and may have nothing else.
 const (
-	// resumableKey is metadata that both ends send, because release 0.8 uses no sequences without it.
-	resumableKey = "braid-resumable"
-
 	// A receiver with nothing to send acknowledges after this much.
 	ackBytes    = 256 << 10
 	ackMessages = 64

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 )
 
@@ -74,7 +73,7 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 				return err
 			}
 			defer context.AfterFunc(session, func() { close(disconnected) })()
-			if err := s.SetHeader(metadata.Pairs(resumableKey, "1", compressedSnapshotsKey, "1")); err != nil {
+			if err := s.SetHeader(t.replyHeader()); err != nil {
 				return err
 			}
 			if err := s.SendMsg(t.hello(p.id)); err != nil {

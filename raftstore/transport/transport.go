@@ -69,6 +69,8 @@ type Method uint8
 type Config struct {
 	Self      raftid.StoreID
 	ClusterID uint64
+	// Release is this store's release number, which it tells its peers.
+	Release string
 	// Terms says in words what else all stores must have in common, such as the mode that they
 	// run in; at most 256 bytes. Stores whose terms differ refuse each other.
 	Terms string

@@ -15,9 +15,8 @@ import (
 	"braid/watchsvc/remote/remotepb"
 )
 
-// A poll is wrapped in a remotepb.PollRequest with its options. Release 0.8 also sends some plain. A response is plain
-// and begins with wireVersion, or is compressed and begins with compressedTag, or is a remotepb.PollResponse, which
-// begins with neither.
+// A poll is wrapped in a remotepb.PollRequest with its options. A response is plain and begins with wireVersion, or is
+// compressed and begins with compressedTag, or is a remotepb.PollResponse, which begins with neither.
 
 const (
 	// optionsTag begins a remotepb.PollRequest, in place of wireVersion.
@@ -58,11 +57,12 @@ func (s *Service) encodePoll(p *poll, store raftid.StoreID, now time.Duration) (
 }
 
 func decodePoll(payload []byte, cache *filterCache) (*pollRequest, pollOptions, error) {
-	req := remotepb.PollRequest{Poll: payload}
-	if len(payload) > 0 && payload[0] == optionsTag {
-		if err := proto.Unmarshal(payload[1:], &req); err != nil {
-			return nil, pollOptions{}, err
-		}
+	if len(payload) == 0 || payload[0] != optionsTag {
+		return nil, pollOptions{}, errors.New("watch: malformed poll")
+	}
+	var req remotepb.PollRequest
+	if err := proto.Unmarshal(payload[1:], &req); err != nil {
+		return nil, pollOptions{}, err
 	}
 	q, err := decodePollRequest(req.Poll)
 	if err != nil {
@@ -123,7 +123,7 @@ func compress(data []byte) []byte {
 	}
 	out := make([]byte, 1+s2.MaxEncodedLen(len(data)))
 	out[0] = compressedTag
-	//lint:ignore SA1019 Members of release 0.8 expect S2.
+	//lint:ignore SA1019 Members of release 0.9 expect S2.
 	n := len(s2.Encode(out[1:], data)) // in place, since it has room
 	if n > len(data)/8*7 {
 		return data

@@ -295,10 +295,14 @@ func TestHistoryUnavailable(t *testing.T) {
 func TestPollsAreBoundedAndAnswered(t *testing.T) {
 	c := newCluster(Config{}, 0)
 	req := pollRequest{wait: time.Second, regions: []cursor{{region: 1, epoch: 1, after: 1}}}
+	payload, err := c.stores[0].service.encodePoll(&poll{request: req}, 0, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
 	answered, refused := 0, 0
 	for range 2 {
 		for range pollsMax + 1 {
-			c.stores[0].service.Server.ServePoll(t.Context(), req.append(nil), func(_ []byte, err error) {
+			c.stores[0].service.Server.ServePoll(t.Context(), payload, func(_ []byte, err error) {
 				if err == nil {
 					answered++
 				} else if errors.Is(err, regionpb.ErrorOf(regionpb.TooManyRequests)) {

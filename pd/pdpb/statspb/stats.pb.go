@@ -142,11 +142,9 @@ func (SplitResponse_Outcome) EnumDescriptor() ([]byte, []int) {
 type StatsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sequence of the last response received. Unless it is the store's latest, the response is full.
-	Since uint64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
-	// The scheduler gives no leaders to a store that reports itself a last choice. Without this, a store of 0.8 keeps its leaders.
-	WithholdsLeaders bool `protobuf:"varint,3,opt,name=withholds_leaders,json=withholdsLeaders,proto3" json:"withholds_leaders,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	Since         uint64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatsRequest) Reset() {
@@ -184,13 +182,6 @@ func (x *StatsRequest) GetSince() uint64 {
 		return x.Since
 	}
 	return 0
-}
-
-func (x *StatsRequest) GetWithholdsLeaders() bool {
-	if x != nil {
-		return x.WithholdsLeaders
-	}
-	return false
 }
 
 // LastChoice says why a store is a last choice for leadership.
@@ -753,10 +744,9 @@ var File_pd_pdpb_statspb_stats_proto protoreflect.FileDescriptor
 
 const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\n" +
-	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"W\n" +
+	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"0\n" +
 	"\fStatsRequest\x12\x14\n" +
-	"\x05since\x18\x01 \x01(\x04R\x05since\x12+\n" +
-	"\x11withholds_leaders\x18\x03 \x01(\bR\x10withholdsLeadersJ\x04\b\x02\x10\x03\"\xdc\x01\n" +
+	"\x05since\x18\x01 \x01(\x04R\x05sinceJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04\"\xdc\x01\n" +
 	"\n" +
 	"LastChoice\x126\n" +
 	"\x05cause\x18\x01 \x01(\x0e2 .braid.stats.v1.LastChoice.CauseR\x05cause\x12!\n" +

@@ -90,11 +90,6 @@ func (j *job) readRooms(ctx context.Context, conn *grpc.ClientConn) (rooms, erro
 	if err != nil {
 		return r, err
 	}
-	for _, s := range cluster.GetStores() {
-		if s.Disk != nil {
-			r.bytes[s.Id] = int64(s.Disk.AvailableBytes) // all that releases through 0.8 report of their peers
-		}
-	}
 	if own.DbSizeQuota > 0 {
 		r.bytes[own.Header.MemberId] = own.DbSizeQuota - own.DbSizeInUse
 	}

@@ -20,13 +20,7 @@ import (
 // notify tells the outliers to check themselves (Q2).
 func (c *Checker) notify(ctx context.Context, x *comparison) {
 	for _, store := range x.outliers {
-		var err error
-		if x.got[store].Stamp == 0 { // release 0.8 restarts without asking
-			err = c.takeTurn(ctx, store)
-		}
-		if err == nil {
-			_, err = suspectCall.Call(ctx, c.cfg.Peers, store, &integritypb.SuspectRequest{Region: uint64(x.region.ID), Keep: uint64(x.keep)})
-		}
+		_, err := suspectCall.Call(ctx, c.cfg.Peers, store, &integritypb.SuspectRequest{Region: uint64(x.region.ID), Keep: uint64(x.keep)})
 		if err != nil {
 			c.logFor(&x.region).Warn("failed to notify a diverged replica", zap.Stringer("member-id", store), zap.Error(err))
 		}
@@ -114,7 +108,7 @@ func (x *comparison) rebuildsRight(leader raftid.StoreID) bool {
 // repair gives up the local replicas of regions, unless inTurn is set and it is not this store's turn.
 func (c *Checker) repair(ctx context.Context, regions []pdpb.Descriptor, inTurn bool) bool {
 	if inTurn {
-		err := c.takeTurn(ctx, c.cfg.Peers.Self)
+		err := c.takeTurn(ctx)
 		if err != nil {
 			c.logFor(&regions[0]).Warn("postponed the repair of a diverged replica", zap.Error(err))
 			return false
@@ -127,20 +121,20 @@ func (c *Checker) repair(ctx context.Context, regions []pdpb.Descriptor, inTurn 
 // awaitTurn returns when this store may restart, or has waited for so long that its request is outdated.
 func (c *Checker) awaitTurn(ctx context.Context) {
 	for began := time.Now(); time.Since(began) < turnMax; {
-		err := c.takeTurn(ctx, c.cfg.Peers.Self)
+		err := c.takeTurn(ctx)
 		if err == nil || task.Sleep(ctx, c.cfg.RetryPause) != nil {
 			return
 		}
 	}
 }
 
-// takeTurn fails if another store is being repaired, or if a group needs store because another voter is down.
-func (c *Checker) takeTurn(ctx context.Context, store raftid.StoreID) error {
+// takeTurn fails if another store is being repaired, or if a group needs this one because another voter is down.
+func (c *Checker) takeTurn(ctx context.Context) error {
 	groups := append([]pdpb.Descriptor{c.cfg.Peers.Table().PD}, c.cfg.Order.Regions()...)
-	if id, needed := neededBy(groups, store, c.cfg.Peers.Alive); needed {
+	if id, needed := neededBy(groups, c.cfg.Peers.Self, c.cfg.Peers.Alive); needed {
 		return fmt.Errorf("a restart would cost group %d its quorum", id)
 	}
-	return c.turns.take(ctx, store)
+	return c.turns.take(ctx)
 }
 
 // neededBy returns a group that would lose its quorum with store, and would not if its other voters were up.

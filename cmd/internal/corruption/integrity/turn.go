@@ -36,10 +36,10 @@ type turns struct {
 	since  time.Time
 }
 
-// take asks every live member, in one order so that the first decides between rivals. One that fails to respond, as
-// one of release 0.8 does, has no say.
-func (t *turns) take(ctx context.Context, store raftid.StoreID) error {
-	members := t.peers.LiveMembers()
+// take asks every live member, in one order so that the first decides between rivals. One that fails to respond has
+// no say.
+func (t *turns) take(ctx context.Context) error {
+	store, members := t.peers.Self, t.peers.LiveMembers()
 	slices.Sort(members)
 	for _, member := range members {
 		resp, err := turnCall.Call(ctx, t.peers, member, &integritypb.TurnRequest{Store: uint64(store)})

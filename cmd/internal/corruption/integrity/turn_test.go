@@ -12,7 +12,7 @@ import (
 func TestOneMemberRepairsAtATime(t *testing.T) {
 	c := peercalltest.New(t, 4)
 	all, rebuilding := map[raftid.StoreID]*turns{}, map[raftid.StoreID]bool{}
-	for id := raftid.StoreID(1); id <= 3; id++ { // the fourth runs release 0.8
+	for id := raftid.StoreID(1); id <= 3; id++ { // the fourth does not respond
 		all[id] = &turns{peers: c.Endpoints[id], hold: time.Minute, rebuilding: func() bool { return rebuilding[id] }}
 		turnCall.Handle(c.Endpoints[id], all[id].serve)
 	}
@@ -23,7 +23,7 @@ func TestOneMemberRepairsAtATime(t *testing.T) {
 	}
 	try := func(when string, store raftid.StoreID, want bool) {
 		t.Helper()
-		err := all[store].take(t.Context(), store)
+		err := all[store].take(t.Context())
 		if (err == nil) != want {
 			t.Fatalf("%s: store %d got %v", when, store, err)
 		}

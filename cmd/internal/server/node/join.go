@@ -201,7 +201,7 @@ func (n *Node) join(ctx context.Context) error {
 func (n *Node) checkRefusals() error {
 	err := n.refusals.hopeless(n.table(), n.tuning.refusedFor)
 	if errors.Is(err, transport.ErrOldRelease) {
-		return fmt.Errorf("%w; upgrade all members to 0.8 first, or stop them all before you start this release; the previous release can still use %s", err, n.cfg.DataDir)
+		return fmt.Errorf("%w; %s; the previous release can still use %s", err, admission.UpgradeAdvice, n.cfg.DataDir)
 	}
 	if err != nil && n.identity.Joining && n.restored != nil && !n.restored.IsStandby() {
 		return fmt.Errorf("%w; founders need the same cluster flags, and the same restore; %s", err, admission.GenerationAdvice)

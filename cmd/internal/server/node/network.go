@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/version"
 	"braid/cmd/internal/recovery"
 	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
@@ -40,7 +41,7 @@ func (n *Node) dialConfig() (dial transport.Config, err error) {
 func (n *Node) openNetwork(dial transport.Config) error {
 	t, err := transport.New(transport.Config{
 		PingInterval: pingInterval, DownAfter: downAfter(n.cfg), Stalled: func() bool { return n.disk.Facts().Down() },
-		Self: n.self, ClusterID: n.cluster, Credentials: dial.Credentials, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(n.self, n.table().Members),
+		Self: n.self, ClusterID: n.cluster, Release: version.Release, Credentials: dial.Credentials, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(n.self, n.table().Members),
 		QueueBytes: int(n.memory.Queue / 2), CallBytes: int(n.memory.Queue),
 		Linger: rpcid.Write, Lingered: n.metrics.batchDelay("forward"),
 		// A store that numbers its entries itself must not vote with one that waits for cuts (A16).

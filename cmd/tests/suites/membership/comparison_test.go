@@ -13,15 +13,13 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
 const (
-	comparedKey = "b/value"
-	// lastWithoutLedger is an index of etcdbin.Releases.
-	lastWithoutLedger = 7
+	comparedKey       = "b/value"
+	lastWithoutLedger = "0.8"
 )
 
 // rightValue is incompressible, so the engine's files hold it verbatim.
@@ -104,6 +102,15 @@ func (c *cluster) restartWith(bin string, nodes ...*proc.Node) {
 	}
 }
 
+// restartAllWith stops every member before it starts them with another build.
+func (c *cluster) restartAllWith(bin string) {
+	c.StopNodes(c.Nodes...)
+	for _, n := range c.Nodes {
+		c.use(n, bin)
+	}
+	c.start(c.Nodes...)
+}
+
 func TestComparisonKeepsWrongValueFromSpreading(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, multiGroup, "--region-replicas=3").bootstrap(4)
@@ -119,27 +126,16 @@ func TestComparisonKeepsWrongValueFromSpreading(t *testing.T) {
 // The wrong value has spread before the upgrade, so nothing shows which replicas are copies.
 func TestComparisonAcrossReleases(t *testing.T) {
 	t.Parallel()
-	released, current := tc.Value(tc.Value(etcdbin.Releases())(t)[lastWithoutLedger].Binary())(t), tc.Braid(t)
 	c := newCluster(t, multiGroup, "--region-replicas=3").bootstrap(4)
 	region, holders, others := c.placeValue()
 	wrong, right, copied := holders[0], holders[1], others[0]
-	c.restartWith(released, wrong, copied)
-	viaCurrent := "--endpoints=" + right.ClientURL()
-	c.awaitVerify(0, viaCurrent)
-	c.Braid("region", "verify", "--endpoints="+wrong.ClientURL()).Exits(1, "of this version")
-
-	c.falsify(wrong) // two members of this build outvote one of the release
-	c.awaitVerify(3, viaCurrent)
-	c.awaitValue(wrong, true)
-	c.awaitVerify(0, viaCurrent)
-
-	c.restartWith(released, right, holders[2])
+	c.restartAllWith(release(t, lastWithoutLedger))
 	c.falsify(wrong)
 	c.Admin("region", "transfer", region, wrong.Name)
 	c.Admin("region", "move", region, holders[2].Name, copied.Name)
 	c.awaitValue(copied, false)
 
-	c.restartWith(current, c.Nodes...)
+	c.restartAllWith(tc.Braid(t))
 	bounds.Eventually(t, "an undecided difference", func(context.Context) error {
 		if out := c.awaitVerify(3, "b/"); !strings.Contains(out, "may be copies") {
 			return errors.New(out)
@@ -152,7 +148,7 @@ func TestComparisonAcrossReleases(t *testing.T) {
 	c.Admin("region", "transfer", region, wrong.Name)
 	c.Braid("region", "verify", "b/", "--keep="+right.Name).Exits(3, "first run: braid region transfer "+region+" "+right.Name)
 	c.Admin("region", "transfer", region, right.Name)
-	c.awaitVerify(0, "b/", "--keep="+right.Name, viaCurrent)
+	c.awaitVerify(0, "b/", "--keep="+right.Name)
 	for _, n := range []*proc.Node{wrong, copied, right} {
 		c.awaitValue(n, true)
 	}

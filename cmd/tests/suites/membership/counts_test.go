@@ -7,7 +7,6 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/tests/etcdbin"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -17,7 +16,7 @@ const withoutStoredCounts = 4
 // TestStoredCountsThroughARollback changes the keys under a release that leaves the stored counts as they were.
 func TestStoredCountsThroughARollback(t *testing.T) {
 	t.Parallel()
-	released, current := tc.Value(tc.Value(etcdbin.Releases())(t)[withoutStoredCounts].Binary())(t), tc.Braid(t)
+	released, current := tc.OldRelease(t, withoutStoredCounts), tc.Braid(t)
 	c := newCluster(t, multiGroup).bootstrap(3)
 	key := func(i int) string { return fmt.Sprintf("k/%05d", i) }
 	create := func(from, to int) {

@@ -4,13 +4,16 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/tests/etcdbin"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -26,18 +29,28 @@ type oldCluster struct {
 	dead bool
 }
 
-// oldClusters has every release, and the two cases in which a raise of the cluster version used to wait.
+// lastRefused is the newest release that cannot run beside this build.
+const lastRefused = "0.8"
+
+// oldClusters has every release, and the two cases in which a raise of the cluster version used to wait. With -short it
+// has only lastRefused and the previous release.
 func oldClusters(t *testing.T) map[string]oldCluster {
-	clusters := map[string]oldCluster{
-		"0.1 with a dead member": {release: "0.1", version: 1, dead: true},
-		"0.2 held":               {release: "0.2", version: 3, held: true},
+	clusters := map[string]oldCluster{lastRefused: {release: lastRefused, version: 6}}
+	if !testing.Short() {
+		clusters["0.1 with a dead member"] = oldCluster{release: "0.1", version: 1, dead: true}
+		clusters["0.2 held"] = oldCluster{release: "0.2", version: 3, held: true}
 	}
 	versions := map[string]int{"0.1": 1, "0.2": 3}
-	for i := range tc.Value(etcdbin.Releases())(t) {
+	for i := range tc.Releases(t, 0) {
 		name := fmt.Sprint("0.", i+1)
 		clusters[name] = oldCluster{release: name, version: cmp.Or(versions[name], 6)}
 	}
 	return clusters
+}
+
+// refused reports whether the release cannot run beside this build. Those all have one digit after "0.".
+func (o oldCluster) refused() bool {
+	return len(o.release) == len(lastRefused) && o.release <= lastRefused
 }
 
 // start returns a running cluster with users and data.
@@ -108,22 +121,22 @@ func TestOldData(t *testing.T) {
 func TestOldPeers(t *testing.T) {
 	t.Parallel()
 	for name, o := range oldClusters(t) {
-		if o.dead || o.release >= "0.8" {
+		if o.dead || !o.refused() {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c, old := o.start(t, multiGroup, 3)
 			l, n := c.startLoad(), c.Nodes[0]
-			want := "runs a release before 0.8"
-			if o.version < 6 {
-				want = fmt.Sprint("runs an older release at cluster version ", o.version)
-			}
 			l.step("refuse the upgrade", func() {
 				bin, args := n.Bin, n.Args
 				c.StopNodes(n)
 				c.use(n, c.Bin)
-				refusesToStart(t, n, want)
+				before := readFiles(t, n.DataDir())
+				refusesToStart(t, n, oldPeersAdvice)
+				if !maps.Equal(readFiles(t, n.DataDir()), before) {
+					t.Error("the refused start has changed the data directory")
+				}
 				n.Bin, n.Args = bin, args
 				c.start(n)
 			})
@@ -141,6 +154,54 @@ func TestOldPeers(t *testing.T) {
 			l.verify()
 		})
 	}
+}
+
+const oldPeersAdvice = `runs a release before 0\.9: upgrade all members to 0\.9 first`
+
+// readFiles returns the contents of the files below a directory, by path.
+func readFiles(t *testing.T, dir string) map[string]string {
+	files := map[string]string{}
+	tc.Must(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return err
+		}
+		data, err := os.ReadFile(path)
+		files[path] = string(data)
+		return err
+	}))
+	return files
+}
+
+// TestOldPeersRefuseNewcomers tries both ways to join a cluster that is too old.
+func TestOldPeersRefuseNewcomers(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, singleGroup)
+	c.Bin = release(t, lastRefused)
+	c.bootstrap(1)
+	c.Bin = tc.Braid(t)
+	c.unchangedBy(func() { refusesToStart(t, c.joiner(), oldPeersAdvice) })
+
+	n := c.NewNode()
+	c.add(n, "--learner")
+	refusesToStart(t, n, oldPeersAdvice)
+	c.use(n, c.Nodes[0].Bin) // neither the directory nor the member is used up
+	c.StartNodes(n)
+}
+
+// TestOldPeerIsRefusedLater starts a member with its old binary after the others were stopped and upgraded.
+func TestOldPeerIsRefusedLater(t *testing.T) {
+	t.Parallel()
+	c, old := oldCluster{release: lastRefused}.start(t, multiGroup, 3)
+	c.StopNodes(c.Nodes...)
+	late, upgraded := c.Nodes[0], c.Nodes[1:]
+	for _, n := range upgraded {
+		c.use(n, c.Bin)
+	}
+	c.start(upgraded...)
+	refusesToStart(t, late, `upgrade it to 0\.9 first`)
+	c.use(late, c.Bin)
+	c.start(late)
+	old.check(c)
 }
 
 // awaitMigrated waits until every member has rewritten its old records.

@@ -18,8 +18,8 @@ const firstWithLimits = 3
 // TestLimitsAcrossReleases checks that each build enforces the limits that the other has stored, whichever leads.
 func TestLimitsAcrossReleases(t *testing.T) {
 	t.Parallel()
-	releases := tc.Value(etcdbin.Releases())(t)[firstWithLimits:]
-	for i, release := range releases {
+	previous := tc.Value(etcdbin.FindRelease(etcdbin.Previous))(t)
+	for _, release := range tc.Releases(t, firstWithLimits) {
 		t.Run(release.Commit[:7], func(t *testing.T) {
 			t.Parallel()
 			released, current := tc.Value(release.Binary())(t), tc.Braid(t)
@@ -28,7 +28,7 @@ func TestLimitsAcrossReleases(t *testing.T) {
 			c.bootstrap(3)
 			c.exceedNewLimit(released, "a/")
 
-			if i < len(releases)-1 { // only the previous release can run beside this build
+			if release.Commit != previous.Commit { // only the previous release can run beside this build
 				tc.Must(t, c.Kill())
 				for _, n := range c.Nodes {
 					c.use(n, current)

@@ -11,7 +11,6 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/randomhistory"
 	tc "braid/cmd/tests/testcluster"
 )
@@ -46,7 +45,7 @@ func (r *repository) checkRestored(want randomhistory.Recording, args ...string)
 }
 
 func TestReleasedBackups(t *testing.T) {
-	for i, release := range tc.Value(etcdbin.Releases())(t) {
+	for i, release := range tc.Releases(t, 0) {
 		t.Run(release.Commit[:7], func(t *testing.T) {
 			t.Parallel()
 			bin := tc.Value(release.Binary())(t)
@@ -69,10 +68,7 @@ func TestReleasedBackups(t *testing.T) {
 
 // TestReleasedRepositories restores an encrypted repository that a release wrote, and then continues it.
 func TestReleasedRepositories(t *testing.T) {
-	for i, release := range tc.Value(etcdbin.Releases())(t) {
-		if i < firstWithRepositories {
-			continue
-		}
+	for i, release := range tc.Releases(t, firstWithRepositories) {
 		t.Run(release.Commit[:7], func(t *testing.T) {
 			t.Parallel()
 			ctx, bin := t.Context(), tc.Value(release.Binary())(t)
@@ -135,7 +131,7 @@ func TestReleasedRepositories(t *testing.T) {
 // eachReleasedCopy runs a test on the kinds of copy that each release from first on has made of its own server: a
 // "snapshot", a one-off "backup", or a "repository" whose log has what prepare wrote.
 func eachReleasedCopy(t *testing.T, first int, kinds []string, prepare func(source *cluster), test func(t *testing.T, restored *cluster)) {
-	for _, release := range tc.Value(etcdbin.Releases())(t)[first:] {
+	for _, release := range tc.Releases(t, first) {
 		t.Run(release.Commit[:7], func(t *testing.T) {
 			t.Parallel()
 			bin := tc.Value(release.Binary())(t)
@@ -189,15 +185,11 @@ func TestReleasesOpenOrRefuseTheCurrentFormat(t *testing.T) {
 	source.put("a", "1")
 	r.run("backup", "--endpoints", source.Endpoints()[0])
 	source.stop()
-	for i, release := range tc.Value(etcdbin.Releases())(t) {
+	for i, release := range tc.Releases(t, 0) {
 		t.Run(release.Commit[:7], func(t *testing.T) {
 			c := newCluster(t, tc.Value(release.Binary())(t), 1)
 			node := c.Nodes[0]
-			restore := []string{"restore", r.location, "--data-dir", node.DataDir()}
-			if i%2 == 1 {
-				restore = append(restore, "--current-format") // has no effect
-			}
-			bounds.Run(t, tc.Braid(t), restore...).Succeeds()
+			bounds.Run(t, tc.Braid(t), "restore", r.location, "--data-dir", node.DataDir()).Succeeds()
 			if i < firstWithCurrentFormat {
 				bounds.Run(t, node.Bin, node.Flags()...).Fails("says format 3")
 				node.Bin = tc.Braid(t)

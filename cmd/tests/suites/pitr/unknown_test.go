@@ -13,7 +13,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/randomhistory"
 	tc "braid/cmd/tests/testcluster"
 )
@@ -47,7 +46,7 @@ func eachWriter(t *testing.T, test func(t *testing.T, writer, r *repository)) {
 			r := newRepository(t)
 			writer := *r
 			if name == "released" {
-				writer.bin = tc.Value(tc.Value(etcdbin.Releases())(t)[firstWithRepositories].Binary())(t)
+				writer.bin = tc.OldRelease(t, firstWithRepositories)
 			}
 			test(t, &writer, r)
 		})

@@ -62,6 +62,8 @@ type Identity struct {
 	Founded time.Time `json:"founded,omitzero"`
 	// Displaced is the member of another cluster at whose URL it did so, if that is known (N10). Outdated is set too.
 	Displaced ForeignMember `json:"displaced,omitzero"`
+	// Release is that of the latest start. Release 0.9 and earlier ones drop it.
+	Release string `json:"release,omitempty"`
 	// Forced is set if the latest start had --force-new-cluster.
 	Forced bool `json:"forced,omitempty"`
 	// WasSingleGroup is set in a cluster recovered from a converted one, whose flags may still say --single-group.

@@ -16,7 +16,8 @@ const JoinAdvice = `to join a running cluster, start on an empty data directory 
 
 // Describe returns what a joining node needs to know.
 func Describe(id *datadir.Identity) *admissionpb.Description {
-	d := &admissionpb.Description{ClusterId: id.ClusterID, Terms: id.Terms, Mode: id.Mode, WasSingleGroup: id.WasSingleGroup, LevelPromised: uint32(id.Format)}
+	d := &admissionpb.Description{ClusterId: id.ClusterID, Terms: id.Terms, Mode: id.Mode, WasSingleGroup: id.WasSingleGroup}
+	d.LevelPromised, d.Release = uint32(id.Format), id.Release
 	for _, s := range id.Founders {
 		_, started := id.Started[s.ID]
 		d.Founders = append(d.Founders, &admissionpb.Founder{Id: uint64(s.ID), Name: s.Name, PeerUrls: s.PeerURLs, Started: started || s.ID == id.StoreID})

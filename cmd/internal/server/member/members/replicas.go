@@ -9,7 +9,6 @@ import (
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/internal/raftid"
 	"braid/pd/pdpb"
-	"braid/pd/placement"
 )
 
 // roomRetry is the pause before a scheduler that lacks statistics is asked again.
@@ -34,8 +33,6 @@ func (s *Service) checkRoom(ctx context.Context, req *adminpb.ReplicaRoomRequest
 		switch {
 		case err != nil:
 			return err
-		case len(req.WithoutStores) > 0 && !room.WithoutStores:
-			return placement.Denial("the leader of the placement group runs an older release, which cannot check the room; finish the upgrade first")
 		case room.LackingBytes > 0:
 			return fmt.Errorf("%w: they would take %.1f MiB, of which %.1f MiB do not fit; see braid scheduler status",
 				pdpb.RefusedNoRoom, float64(room.NeededBytes)/(1<<20), float64(room.LackingBytes)/(1<<20))

@@ -96,6 +96,10 @@ func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant, 
 			}
 			continue
 		}
+		if admission.IsOldRelease(r.description) {
+			failure = cmp.Or(failure, admission.OldReleaseError("the member at "+r.url))
+			continue
+		}
 		id, err := s.adoptMode(*applicant, r).Identify(r.description)
 		if err == nil && id.Claim != 0 {
 			id, err = s.claim(ctx, r.url, id)

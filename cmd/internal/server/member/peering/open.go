@@ -16,6 +16,7 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/base/version"
 	"braid/cmd/internal/server/member/admission"
 	"braid/internal/raftid"
 	"braid/pd/pdpb"
@@ -75,12 +76,12 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 	if err != nil {
 		return id, err
 	}
-	if id.Format < pdpb.LevelMin {
+	if id.Format < pdpb.LevelMin || stored != nil && stored.Release == "" {
 		if err := s.awaitUpgrade(ctx, &id); err != nil {
 			return id, err
 		}
-		id.Format = pdpb.LevelMin
 	}
+	id.Format, id.Release = max(id.Format, pdpb.LevelMin), version.Release
 	if id.Converted() && s.Flags.SingleGroup {
 		s.Flags.Log().Warn("ignoring --single-group: the cluster was converted to multi-group mode; remove the flag")
 	}

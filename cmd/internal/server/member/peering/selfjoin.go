@@ -85,7 +85,7 @@ func (s *Startup) checkJoinable(ctx context.Context, cluster join.Cluster) (err 
 		if err == nil {
 			return s.adoptMode(*s.applicant(0), r).CheckCompatible(r.description)
 		}
-		if time.Since(began) >= patience {
+		if time.Since(began) >= patience || errors.Is(err, transport.ErrOldRelease) {
 			return err
 		}
 		warn.Do(func() { s.Flags.Log().Warn("failed to check this node's peer URL; retrying", zap.Error(err)) })
@@ -102,33 +102,30 @@ func needsDNS(u url.URL) bool {
 
 // requestDialBack returns the response of a member that has reached this process.
 func (s *Startup) requestDialBack(ctx context.Context, cluster join.Cluster, req *admissionpb.DialBack) (peerDescription, error) {
-	var old peerDescription
-	var unreached, unreachable error
+	var old, unreached, unreachable error
 	for r := range requestAll(ctx, s.Dial, cluster.PeerURLs, &admissionpb.Request{DialBack: req}) {
 		switch {
 		case r.err != nil:
 			unreachable = fmt.Errorf("%s: %w", r.url, r.err)
 		case r.description.GetClusterId() != cluster.ID:
 			unreachable = fmt.Errorf("%s leads to another cluster", r.url)
+		case admission.IsOldRelease(r.description):
+			old = admission.OldReleaseError("the member at " + r.url)
 		case r.dialBack == nil:
-			old = r
+			unreachable = fmt.Errorf("the member at %s is still starting", r.url)
 		case r.dialBack.Error != "":
 			unreached = fmt.Errorf("the member at %s reports: %s", r.url, r.dialBack.Error)
 		default:
 			return r, nil
 		}
 	}
-	if unreached == nil && old.description != nil {
-		// Release 0.8 does not dial back. The node can at least find a URL that leads elsewhere from its own machine.
-		unreached = dialBack(ctx, s.Dial, req)
-		if unreached == nil {
-			return old, nil
-		}
+	if old != nil {
+		return peerDescription{}, old
 	}
 	if unreached != nil {
-		return old, fmt.Errorf("no member can dial this node at its peer URL (%w): check --initial-advertise-peer-urls, --listen-peer-urls, peer TLS and firewalls", unreached)
+		return peerDescription{}, fmt.Errorf("no member can dial this node at its peer URL (%w): check --initial-advertise-peer-urls, --listen-peer-urls, peer TLS and firewalls", unreached)
 	}
-	return old, fmt.Errorf("this node reaches no member at its peer URL (%w): check the URLs in \"etcdctl member list\", peer TLS and firewalls",
+	return peerDescription{}, fmt.Errorf("this node reaches no member at its peer URL (%w): check the URLs in \"etcdctl member list\", peer TLS and firewalls",
 		cmp.Or(unreachable, errors.New("no member has started")))
 }
 

@@ -28,10 +28,11 @@ type upgrade struct {
 	own   *admissionpb.Description
 }
 
-// awaitUpgrade returns once a directory below LevelMin may promise that level. It writes nothing, so after an error the
-// previous release can use the directory.
+// awaitUpgrade returns once this release may take over the directory of an earlier one. It writes nothing, so after an
+// error that release can still use the directory.
 func (s *Startup) awaitUpgrade(ctx context.Context, id *datadir.Identity) (err error) {
-	if s.Flags.HoldClusterVersion {
+	raises := id.Format < pdpb.LevelMin
+	if raises && s.Flags.HoldClusterVersion {
 		return admission.ErrHeld
 	}
 	state := admission.NewUpgrade(id, tableOf(id).PD.Voters())
@@ -42,7 +43,7 @@ func (s *Startup) awaitUpgrade(ctx context.Context, id *datadir.Identity) (err e
 	for began := time.Now(); ; {
 		u.askAll(ctx, s.Dial, id)
 		u.mu.Lock()
-		promise, err := state.Decide()
+		proceed, err := state.Decide()
 		waiting, quorum := state.Progress()
 		u.mu.Unlock()
 		switch {
@@ -50,7 +51,9 @@ func (s *Startup) awaitUpgrade(ctx context.Context, id *datadir.Identity) (err e
 			return ctx.Err()
 		case err != nil:
 			return fmt.Errorf("%w; the previous release can still use %s", err, s.Flags.DataDir)
-		case promise:
+		case proceed && !raises:
+			return nil
+		case proceed:
 			s.Flags.Log().Info("upgrading the data directory; releases before 0.3 can no longer open it",
 				zap.Uint32("from", uint32(id.Format)), zap.Uint32("to", uint32(pdpb.LevelMin)))
 			return nil

@@ -330,12 +330,14 @@ type Description struct {
 	Table []byte `protobuf:"bytes,5,opt,name=table,proto3" json:"table,omitempty"`
 	// The cluster was recovered from a converted one, so --single-group is ignored.
 	WasSingleGroup bool `protobuf:"varint,6,opt,name=was_single_group,json=wasSingleGroup,proto3" json:"was_single_group,omitempty"`
-	// Release 0.8 sends none of the following.
+	// Zero from releases before 0.9, and only from those.
 	LevelPromised uint32 `protobuf:"varint,7,opt,name=level_promised,json=levelPromised,proto3" json:"level_promised,omitempty"`
 	// The sender's id, while it waits to promise the lowest level at which it serves.
 	Waiting uint64 `protobuf:"fixed64,8,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// The names of the removed members that the sender knows, by id.
-	RemovedNames  map[uint64]string `protobuf:"bytes,9,rep,name=removed_names,json=removedNames,proto3" json:"removed_names,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	RemovedNames map[uint64]string `protobuf:"bytes,9,rep,name=removed_names,json=removedNames,proto3" json:"removed_names,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The sender's release number. Empty from 0.9 and earlier.
+	Release       string `protobuf:"bytes,10,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -431,6 +433,13 @@ func (x *Description) GetRemovedNames() map[uint64]string {
 		return x.RemovedNames
 	}
 	return nil
+}
+
+func (x *Description) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
 }
 
 // Claim asks the recipient to bind a member id to the sender's data directory.
@@ -602,8 +611,7 @@ type Request struct {
 	Claim *Claim `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
 	// The sender's own description, if it is waiting.
 	Description *Description `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
-	// Release 0.8 ignores it.
-	DialBack *DialBack `protobuf:"bytes,5,opt,name=dial_back,json=dialBack,proto3" json:"dial_back,omitempty"`
+	DialBack    *DialBack    `protobuf:"bytes,5,opt,name=dial_back,json=dialBack,proto3" json:"dial_back,omitempty"`
 	// Asks the sender of a DialBack for its nonce.
 	WantNonce     bool `protobuf:"varint,6,opt,name=want_nonce,json=wantNonce,proto3" json:"want_nonce,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -801,7 +809,7 @@ const file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawD
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
 	"\tpeer_urls\x18\x03 \x03(\tR\bpeerUrls\x12\x18\n" +
-	"\astarted\x18\x04 \x01(\bR\astarted\"\xa9\x03\n" +
+	"\astarted\x18\x04 \x01(\bR\astarted\"\xc3\x03\n" +
 	"\vDescription\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
@@ -812,7 +820,9 @@ const file_cmd_internal_server_member_admission_admissionpb_admission_proto_rawD
 	"\x10was_single_group\x18\x06 \x01(\bR\x0ewasSingleGroup\x12%\n" +
 	"\x0elevel_promised\x18\a \x01(\rR\rlevelPromised\x12\x18\n" +
 	"\awaiting\x18\b \x01(\x06R\awaiting\x12V\n" +
-	"\rremoved_names\x18\t \x03(\v21.braid.admission.v1.Description.RemovedNamesEntryR\fremovedNames\x1a?\n" +
+	"\rremoved_names\x18\t \x03(\v21.braid.admission.v1.Description.RemovedNamesEntryR\fremovedNames\x12\x18\n" +
+	"\arelease\x18\n" +
+	" \x01(\tR\arelease\x1a?\n" +
 	"\x11RemovedNamesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"[\n" +
