@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/internal/backoff"
 	"braid/raftstore/route"
 )
 
@@ -116,7 +117,7 @@ const newPeerDownAfters = 10
 
 // keep opens a stream again and again, with a pause after each failure, and lets use have it.
 func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) error) {
-	pause := p.t.cfg.BackoffMin
+	pauses := backoff.New(p.t.cfg.BackoffMin, p.t.cfg.BackoffMax)
 	said, last := "", route.Direct // the failure and the route that were logged last
 	newUntil := time.Now().Add(newPeerDownAfters * p.t.cfg.DownAfter)
 	for attempt := 0; p.ctx.Err() == nil; attempt++ {
@@ -148,8 +149,9 @@ func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) 
 			p.t.cfg.Metrics.Failed(p.id)
 		}
 		if time.Since(began) > p.t.cfg.BackoffMax {
-			pause = p.t.cfg.BackoffMin
+			pauses = backoff.New(p.t.cfg.BackoffMin, p.t.cfg.BackoffMax)
 		}
+		pause := pauses.Next()
 		wait := time.NewTimer(pause/2 + rand.N(pause))
 		select {
 		case <-p.ctx.Done():
@@ -159,7 +161,6 @@ func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) 
 			wait.Stop()
 		case <-wait.C:
 		}
-		pause = min(2*pause, p.t.cfg.BackoffMax)
 	}
 }
 
