@@ -37,15 +37,15 @@ func (l *leadership) tick(g *Group, ticks int) {
 	if !late {
 		return
 	}
-	decision := l.tenure.Yield(withPaths(g, votersOfLeader(g)), isLastChoice(g))
+	decision := l.tenure.Yield(g.withPaths(g.voterStandingsAtLeader()), g.isLastChoice())
 	if decision != standing.Stay {
-		stepDown(g, decision == standing.StepDownBlocked)
+		g.stepDown(decision == standing.StepDownBlocked)
 	}
 }
 
 // stepDown ends the leadership without a new term. Raft has no call for that, but does it when a whole election timeout
 // passes without a response.
-func stepDown(g *Group, blocked bool) {
+func (g *Group) stepDown(blocked bool) {
 	if g.cfg.SteppedDown != nil {
 		g.cfg.SteppedDown(blocked)
 	}
@@ -88,14 +88,14 @@ func (l *leadership) outdated(m *raftpb.Message) bool {
 	return l.endedTerm != 0 && m.GetTerm() == l.endedTerm && (m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgHeartbeat)
 }
 
-func (l *leadership) abstains(g *Group) bool { return l.tenure.Abstains(votersOf(g)) }
+func (l *leadership) abstains(g *Group) bool { return l.tenure.Abstains(g.voterStandings()) }
 
-func isLastChoice(g *Group) bool {
+func (g *Group) isLastChoice() bool {
 	return g.cfg.Standings != nil && g.cfg.Standings.LocalIsLastChoice()
 }
 
-// votersOf returns what any replica knows of its group's voters.
-func votersOf(g *Group) standing.Voters {
+// voterStandings returns what any replica knows of its group's voters.
+func (g *Group) voterStandings() standing.Voters {
 	incoming, outgoing := g.conf.GetVoters(), g.conf.GetVotersOutgoing()
 	ids := slices.Concat(incoming, outgoing)
 	slices.Sort(ids)
@@ -114,11 +114,11 @@ func votersOf(g *Group) standing.Voters {
 	return voters
 }
 
-// votersOfLeader adds who needs a snapshot, which only a leader knows.
-func votersOfLeader(g *Group) standing.Voters {
+// voterStandingsAtLeader adds who needs a snapshot, which only a leader knows.
+func (g *Group) voterStandingsAtLeader() standing.Voters {
 	progress := map[raftid.ReplicaID]tracker.Progress{}
 	g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) { progress[raftid.ReplicaID(id)] = pr })
-	voters := votersOf(g)
+	voters := g.voterStandings()
 	for i := range voters {
 		pr := progress[voters[i].Replica]
 		voters[i].NeedsCopy = !voters[i].Local && (pr.State == tracker.StateSnapshot || pr.Next < g.log.FirstIndex())
@@ -128,7 +128,7 @@ func votersOfLeader(g *Group) standing.Voters {
 
 // withPaths adds to which live voters the entries are blocked. Asking makes the transport test a path, so this is called
 // well before the result counts.
-func withPaths(g *Group, voters standing.Voters) standing.Voters {
+func (g *Group) withPaths(voters standing.Voters) standing.Voters {
 	for i, v := range voters {
 		if store, known := g.StoreOf(v.Replica); known && !v.Local && v.Standing != standing.Down && g.cfg.Blocked != nil {
 			voters[i].Blocked = g.cfg.Blocked(store)

@@ -50,7 +50,7 @@ func (g *Group) serveOffer(to raftid.ReplicaID) {
 	g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		hasLog = hasLog || id == uint64(to) && pr.State == tracker.StateReplicate && pr.Match+offerLagMax >= g.last
 	})
-	if hasLog && !votersOfLeader(g).WaitsForCopy() {
+	if hasLog && !g.voterStandingsAtLeader().WaitsForCopy() {
 		g.Transfer(to)
 	}
 }

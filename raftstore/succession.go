@@ -126,7 +126,7 @@ func (s *succession) begin(g *Group, lost raftid.ReplicaID) {
 		return
 	}
 	g.drain()
-	rank, ok := votersOf(g).Turn(g.cfg.ID, lost)
+	rank, ok := g.voterStandings().Turn(g.cfg.ID, lost)
 	if !ok {
 		return
 	}

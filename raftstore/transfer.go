@@ -29,7 +29,7 @@ const copyPatienceTicks = 3
 
 // acquireSnapshot is called by the group's owner.
 func (s *Store) acquireSnapshot(g *Group) bool {
-	lacksQuorum := g.state != raft.StateLeader || votersOfLeader(g).WaitsForCopy()
+	lacksQuorum := g.state != raft.StateLeader || g.voterStandingsAtLeader().WaitsForCopy()
 	s.out.Lock()
 	_, waits := s.out.waiting[g.cfg.ID]
 	s.out.Unlock()

@@ -28,7 +28,7 @@ var raftSites = []site{
 	{"nocommitinelections", "raftstore/confchange.go", "shareConfCommit", skip("g.sendCommitted(")},
 
 	// K9: a last choice stays out of elections, like a leader that has stepped down.
-	{"lastchoiceabstains", "raftstore/leadership.go", "abstains", or("l.tenure.Abstains(votersOf(g))", "isLastChoice(g) && l.tenure.MayAbstain()")},
+	{"lastchoiceabstains", "raftstore/leadership.go", "abstains", or("l.tenure.Abstains(g.voterStandings())", "g.isLastChoice() && l.tenure.MayAbstain()")},
 	{"lastchoiceabstains", "raftstore/standing/tenure.go", "", declare("func (t *Tenure) MayAbstain() bool { return t.leaderless < abstainTimeouts*t.ElectionTicks }")},
 	// K10: a leader steps down without regard to who could take over.
 	{"yieldtonobody", "raftstore/standing/tenure.go", "Yield", never("!voters.othersCanElect()")},
@@ -36,7 +36,7 @@ var raftSites = []site{
 	{"yieldtonobody", "raftstore/standing/tenure.go", "hasHeir", first("return true")},
 	// K11: a leader steps down although the quorum only waits for a copy.
 	{"yieldduringcopy", "raftstore/standing/tenure.go", "Yield", never("voters.WaitsForCopy()")},
-	{"yieldduringcopy", "raftstore/offer.go", "serveOffer", never("votersOfLeader(g).WaitsForCopy()")},
+	{"yieldduringcopy", "raftstore/offer.go", "serveOffer", never("g.voterStandingsAtLeader().WaitsForCopy()")},
 	// K12: every restart counts as a crash.
 	{"plannedrestarts", "raftstore/standing/history.go", "Stop", before("return h", "h.Running = true")},
 	// K13: complaints under load prolong a penalty of any cause.
