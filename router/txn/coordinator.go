@@ -33,7 +33,7 @@ type Kind uint8
 
 const (
 	// Lock asks participant Part for its locks, without waiting for other attempts if the
-	// coordinator is Eager; its end is told to Locked.
+	// coordinator is eager; its end is told to Locked.
 	Lock Kind = iota + 1
 	// Evaluate finds out what the transaction does, once all is locked; its end is told to Evaluated.
 	Evaluate

@@ -13,7 +13,7 @@ type site struct {
 var table = slices.Concat(raftSites, pdSites, regionSites, hostSites, routerSites, watchSites, leaseSites, serverSites)
 
 // edit surrounds a piece of shipped code with text. It removes nothing, so several edits can share a piece, and the
-// shipped code runs unchanged while their mutants are off. Keep the text on one line, so that line numbers stay right.
+// shipped code behaves the same while their mutants are off. Keep the text on one line, so that line numbers stay right.
 type edit struct {
 	target target
 	anchor string
