@@ -120,7 +120,7 @@ func (c *GroupConfig) setDefaults() error {
 	def64(&c.MaxUncommittedBytes, 64<<20)
 	def64(&c.KeepForSnapshotBytes, 1<<30)
 	if c.Logger == nil {
-		c.Logger = quietLogger{}
+		c.Logger = silentLogger
 	}
 	if c.Peers == nil {
 		c.Peers = func(raftid.ReplicaID) (raftid.StoreID, bool) { return 0, false }

@@ -13,6 +13,9 @@ import (
 // debugging; what is wrong keeps its level.
 type raftLogger struct{ log *zap.SugaredLogger }
 
+// silentLogger drops everything but panics.
+var silentLogger = raftLogger{zap.NewNop().Sugar()}
+
 // RaftLogger returns a GroupConfig.Logger that writes to log.
 func RaftLogger(log *zap.Logger, group raftid.GroupID) raft.Logger {
 	return raftLogger{log.WithLazy(zap.Uint64("group", uint64(group))).Sugar()}

@@ -1,8 +1,6 @@
 package raftstore
 
 import (
-	"fmt"
-
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 )
@@ -59,19 +57,3 @@ func (s storage) Snapshot() (*raftpb.Snapshot, error) {
 	s.g.pinned = append(s.g.pinned, src)
 	return snap, nil
 }
-
-// quietLogger drops everything but panics.
-type quietLogger struct{}
-
-func (quietLogger) Debug(...any)                   {}
-func (quietLogger) Debugf(string, ...any)          {}
-func (quietLogger) Info(...any)                    {}
-func (quietLogger) Infof(string, ...any)           {}
-func (quietLogger) Warning(...any)                 {}
-func (quietLogger) Warningf(string, ...any)        {}
-func (quietLogger) Error(...any)                   {}
-func (quietLogger) Errorf(string, ...any)          {}
-func (quietLogger) Fatal(v ...any)                 { panic(fmt.Sprint(v...)) }
-func (quietLogger) Fatalf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }
-func (quietLogger) Panic(v ...any)                 { panic(fmt.Sprint(v...)) }
-func (quietLogger) Panicf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }

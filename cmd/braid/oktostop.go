@@ -1,15 +1,12 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/base/config"
-	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/diagnose/stopcheck"
 )
 
@@ -48,34 +45,22 @@ Exit status: 0 yes, 1 an error, such as an unknown name, 2 usage error, 3 not no
 	return cmd
 }
 
-// checkStop waits for unreachable endpoints too, because a rolling restart has just stopped one of them.
+// checkStop returns the first verdict, or with wait the first final one.
 func checkStop(cmd *cobra.Command, f *clientFlags, names []string, wait bool) (v stopcheck.Verdict, err error) {
-	if err := f.environment(cmd.Flags()); err != nil {
-		return v, err
-	}
-	if err := f.identify(cmd); err != nil {
-		return v, err
-	}
-	for {
-		s, err := f.examineCluster(cmd.Context(), io.Discard)
-		if _, passing := errors.AsType[unavailableError](err); err != nil && !(wait && passing) {
-			return v, err
-		}
-		if err == nil {
-			ids, err := stopcheck.Resolve(s, names)
-			if err != nil {
-				return v, err
+	err = f.pollStores(cmd, names, func(p storePoll) (done bool, err error) {
+		if p.unavailable != nil {
+			if !wait {
+				return false, p.unavailable
 			}
-			v = stopcheck.Check(s, ids)
-			if v.OK || v.Hopeless || !wait {
-				return v, nil
-			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "waiting: %s\n", v.Summary())
-		} else {
-			fmt.Fprintf(cmd.ErrOrStderr(), "waiting: %s\n", config.OneLine(err))
+			fmt.Fprintf(cmd.ErrOrStderr(), "waiting: %s\n", config.OneLine(p.unavailable))
+			return false, nil
 		}
-		if err := task.Sleep(cmd.Context(), time.Second); err != nil {
-			return v, err
+		v = stopcheck.Check(p.survey, p.ids)
+		if v.OK || v.Hopeless || !wait {
+			return true, nil
 		}
-	}
+		fmt.Fprintf(cmd.ErrOrStderr(), "waiting: %s\n", v.Summary())
+		return false, nil
+	})
+	return v, err
 }

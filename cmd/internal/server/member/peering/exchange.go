@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/base/disk/datadir"
-	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/admission/admissionpb"
+	"braid/internal/backoff"
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
 	"braid/pd/order"
@@ -47,13 +47,14 @@ func (a *Agent) exchangeWithPeers(ctx context.Context, wg *sync.WaitGroup) {
 		}
 		p.exchanging = true
 		wg.Go(func() {
-			for pause := retryInterval; a.stillOutOfSync(id, p); pause = min(2*pause, idleInterval) {
+			pauses := backoff.New(retryInterval, idleInterval)
+			for a.stillOutOfSync(id, p) {
 				before := a.view.Load()
 				a.exchange(ctx, id)
 				if a.view.Load() != before {
-					pause = time.Millisecond
+					pauses = backoff.New(time.Millisecond, idleInterval)
 				}
-				if !a.stillOutOfSync(id, p) || task.Sleep(ctx, pause) != nil {
+				if !a.stillOutOfSync(id, p) || pauses.Wait(ctx) != nil {
 					return
 				}
 			}
