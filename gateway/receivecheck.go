@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -16,11 +17,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// probeTimeout ends a probe whose reads block. It is long, so that a busy machine can still start.
+const probeTimeout = time.Minute
+
 // checkGRPC fails if wireStream does not work with the linked gRPC, which a program that embeds Braid may have upgraded.
 var checkGRPC = sync.OnceValue(func() error { return probeWireStream() })
 
 // probeWireStream makes one call to a server in memory. The stream's type is internal to gRPC, so only a call reveals it.
 func probeWireStream(opts ...grpc.ServerOption) error {
+	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
+	defer cancel()
 	request := &pb.RangeRequest{Key: []byte("probe")}
 	server := grpc.NewServer(append(opts, grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		if err := expectMessage(stream.Context(), request); err != nil {
@@ -34,7 +40,7 @@ func probeWireStream(opts ...grpc.ServerOption) error {
 	conn, err := grpc.NewClient("passthrough:///probe", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
 	if err == nil {
-		_, err = pb.NewKVClient(conn).Range(context.Background(), request, grpc.WaitForReady(true))
+		_, err = pb.NewKVClient(conn).Range(ctx, request, grpc.WaitForReady(true))
 		err = errors.Join(err, conn.Close())
 	}
 	server.Stop()

@@ -9,8 +9,8 @@ import (
 
 // Receiver takes the keys and leases of a cluster at one revision. An error from it ends the export.
 type Receiver interface {
-	// Key takes the live keys in ascending order. A source that documents it also sends tombstones, at any time, for the
-	// keys that the revision deleted. v and its bytes are valid only during the call.
+	// Key takes the live keys in ascending order. v and its bytes are valid only during the call. A source may also send
+	// tombstones for the keys that the revision deleted, or older versions, if both it and the receiver document that.
 	Key(v *mvcc.Version) error
 	// Lease takes each lease once. Router.Export sends a lease before its first key; all other sources send the leases
 	// after the keys. A TTL of 0 is unknown. Grant is not exported, and Spans only from backups.

@@ -5,7 +5,7 @@ import "braid/mvcc"
 // progressBytes is about how much data passes between two reports.
 const progressBytes = 1 << 20
 
-// meter counts keys, and reports progress at the first and then now and again.
+// meter counts keys, and reports progress at the first key and then after each progressBytes.
 type meter struct {
 	report      func(done, total int64) // optional
 	done, total int64

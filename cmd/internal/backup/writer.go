@@ -236,7 +236,7 @@ func (w *Writer) Begin(h *backuppb.Header) (err error) {
 	return w.openRange(Range{})
 }
 
-// Key adds a live key. The keys that the revision deleted belong in the header.
+// Key adds a live key. It refuses tombstones: the keys that the revision deleted belong in the header.
 func (w *Writer) Key(v *mvcc.Version) error {
 	if v.Tombstone() {
 		return fmt.Errorf("the export has key %.64q without a version", v.Key)

@@ -21,7 +21,8 @@ type State struct {
 	Warnings []string
 }
 
-// SendBackup exports a backup, and skips the files whose spans are not wanted. It uses only the Progress of the options.
+// SendBackup exports a backup with the tombstones of its revision, and skips the files whose spans are not wanted. It
+// uses only the Progress of the options.
 func SendBackup(ctx context.Context, b *backup.Reader, wants func(mvcc.Span) bool, to export.Receiver, o Options) (State, error) {
 	res := &Result{}
 	if err := res.readUsers(ctx, b); err != nil {
