@@ -18,7 +18,7 @@ const (
 	// retriesPerPoll requests are retried after a pause, and as many for each retry that succeeds. Three round trips
 	// thus release a whole batch.
 	retriesPerPoll = 16
-	// A leader's confirmation is valid for one election timeout (L6), and a leader of release 0.8 does not wait for it.
+	// A leader's confirmation is valid for one election timeout (L6).
 	// So a pause is at most a quarter of that time, which leaves the rest for the retry's round trip.
 	pausesPerElection = 4
 )

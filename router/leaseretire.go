@@ -45,7 +45,7 @@ func retire(ctx context.Context, r *Router, list []regionpb.Lease) error {
 			return ErrNoRegion
 		}
 		rec := *l.Record
-		rec.Retire() // a leader of release 0.8 stores the number as it is
+		rec.Retire()
 		byHome[home.ID] = append(byHome[home.ID], regionpb.LeaseLeft{ID: l.ID, Grant: rec.Grant, Remaining: rec.Remaining})
 	}
 	for _, leases := range byHome {

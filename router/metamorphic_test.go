@@ -293,10 +293,10 @@ func TestRegionsDoNotMatter(t *testing.T) {
 			faults := &locked{rng: rand.New(rand.NewPCG(seed, 99))}
 			var stores []*routertest.Store
 			var routers []*router.Router
-			for i, n := range []int{1, 3, 17, 3} {
+			for i, n := range []int{1, 3, 17} {
 				s := routertest.New(splits(n)...)
 				if i > 0 {
-					s.ReplyBytesMax, s.IgnoresLast = 40, i == 3
+					s.ReplyBytesMax = 40
 					hashes := 0 // refused in a row; a hash is not tried for ever
 					s.Fail = func(op string) error {
 						if faults.IntN(10) > 0 {
@@ -356,7 +356,6 @@ func TestRangeIsTheModels(t *testing.T) {
 			s = routertest.New(splits(20)...)
 			r = router.New(s, &remoteStores{Store: s}, router.Options{PageBytes: 100 * int64(seed)})
 		}
-		s.IgnoresLast = seed%4 >= 2
 		for range 120 {
 			if _, err := r.Put(t.Context(), &pb.PutRequest{Key: key(g.IntN(60)), Value: g.value()}); err != nil {
 				t.Fatal(err)

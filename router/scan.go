@@ -113,7 +113,7 @@ func (s *scan) step(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error
 	cost := budget.Cost(resp.KVs...)
 	s.charged += cost
 	s.ahead.observe(cost, !resp.More && !resp.LimitHit)
-	s.sel.last = 0 // the rest is needed, or the replica does not know the option and would take it for a limit again
+	s.sel.last = 0 // any further reply must be complete
 	if wantCount {
 		s.count += resp.Count
 		s.counted, s.anyCount = clip.End, true

@@ -26,13 +26,13 @@ const (
 	Hash         = 66
 	WatchPoll    = 67 // wait for new events
 	WatchHistory = 68 // read a page of past events
-	// 69 read one previous value. Release 0.8 still tries it after a refused WatchLookup, so do not reuse it.
+	// 69 read one previous value. Do not reuse it.
 	Split       = 70
 	Token       = 71 // check an auth token with another member
 	WatchLookup = 72 // read many previous values
 	TokenIssued = 79 // announce a new auth token
 
-	WatchHistoryBatch = 73 // WatchHistory for many regions; release 0.8 refuses it
+	WatchHistoryBatch = 73 // WatchHistory for many regions
 	WatchLookupBatch  = 74 // WatchLookup for many regions; likewise
 )
 
@@ -61,7 +61,7 @@ const (
 const (
 	OldestPin = 112 // the lowest revision that MVCC GC must keep readable
 
-	SurveyReplicas = 113 // how far replicas are complete, for a snapshot without a quorum; release 0.8 refuses it
+	SurveyReplicas = 113 // how far replicas are complete, for a snapshot without a quorum
 	ReadSurvivor   = 114 // a page of such a snapshot; likewise
 )
 
@@ -85,7 +85,7 @@ const (
 	HealthNotice = 136 // the sender's replicas that have problems
 	Digest       = 137 // hash a replica
 	Suspect      = 138 // the receiver's replica differs from the majority
-	Compared     = 139 // the outcome of a comparison; release 0.8 refuses it
+	Compared     = 139 // the outcome of a comparison
 	RepairTurn   = 140 // one store restarts for a repair at a time; likewise
 	PDDigest     = 141 // hash the receiver's copies of PD's state; release 0.9 refuses it
 )

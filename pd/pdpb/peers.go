@@ -192,7 +192,7 @@ type GroupReport struct {
 	Peers  []PeerReport
 	// Frozen is the merge attempt for which the region is frozen, or zero. Its copies have flushed the freeze.
 	Frozen AttemptID
-	// Comparing is set while a change of voters waits for a comparison of the replicas. Release 0.8 never sets it.
+	// Comparing is set while a change of voters waits for a comparison of the replicas.
 	Comparing bool
 	// Obstacle names the slow replica or the difference that holds up that change. Undecided is set if only an operator
 	// can settle the difference. Release 0.9 sets neither.

@@ -12,7 +12,8 @@ var ErrOldRelease = errors.New("runs a release before 0.9")
 
 // These keys are gRPC metadata, because release 0.9 would refuse a longer hello.
 const (
-	// releaseKey has the sender's Config.Release. Both ends of every stream send it.
+	// releaseKey has the sender's Config.Release. Both ends of every stream send it. The dialer's is not read yet: it
+	// lets a later release refuse this one before it accepts a stream.
 	releaseKey = "braid-release"
 	// compressedSnapshotsKey is sent by the acceptor of a stream. Release 0.9 compresses snapshots only if it sees the
 	// key, and is the only release that sends it without naming itself.

@@ -199,7 +199,7 @@ type ReadRequest struct {
 	// Limit bounds the keys returned after the filters; 0 is no limit.
 	Limit int64
 	// Last changes the meaning of Limit: the response is not cut, but may leave out all keys before the last Limit of
-	// the span. It excludes filters. Release 0.8 ignores it, and so returns the first keys with LimitHit.
+	// the span. It excludes filters.
 	Last      bool
 	KeysOnly  bool // neither value nor lease
 	NoValues  bool // no value

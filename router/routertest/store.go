@@ -35,8 +35,6 @@ type Store struct {
 	// Leases, when set, is asked for the records of leases, all of which lie in the first region, for
 	// each reading of them. Set it before use.
 	Leases func() []regionpb.Lease
-	// IgnoresLast makes reads take Last for an ordinary limit, as release 0.8 does. Set it before use.
-	IgnoresLast bool
 	// Fence is in force: what was permitted under a lower one is refused. Set it before use.
 	Fence pdpb.Fence
 
@@ -297,7 +295,7 @@ func (s *Store) Read(ctx context.Context, _ pdpb.Descriptor, req *regionpb.ReadR
 		}
 		return resp, nil
 	}
-	if req.Last && !s.IgnoresLast {
+	if req.Last {
 		list = list[max(int64(len(list))-req.Limit, 0):]
 	}
 	bound := req.MaxBytes

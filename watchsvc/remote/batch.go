@@ -17,7 +17,7 @@ import (
 )
 
 // A store is asked once for all regions that are read there. It then walks its revision index once, which all of its
-// replicas share. Whatever no store serves in this way, as in release 0.8, is read region by region.
+// replicas share. Whatever no store serves in this way is read region by region.
 
 // batchStore returns the store that should serve a route together with others, or 0.
 func (h *History) batchStore(rt *route, refused []raftid.StoreID) raftid.StoreID {

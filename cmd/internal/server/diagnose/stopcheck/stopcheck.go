@@ -1,7 +1,7 @@
 // Package stopcheck decides whether some members can be stopped without costing a group its quorum (N11).
 //
 // Check is a pure function of a survey. A survey has only what members reported after it was requested, so a member
-// that has just stopped does not count although its peers still take it to be alive. Release 0.8 serves the same survey.
+// that has just stopped does not count although its peers still take it to be alive.
 package stopcheck
 
 import (

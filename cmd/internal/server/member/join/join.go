@@ -34,7 +34,7 @@ const (
 	retryInterval = 500 * time.Millisecond
 	logInterval   = 10 * time.Second
 
-	// markKey is the gRPC metadata that marks an addition as that of a running node. Release 0.8 ignores it.
+	// markKey is the gRPC metadata that marks an addition as that of a running node.
 	markKey = "braid-join"
 )
 

@@ -53,5 +53,6 @@ func (s *Service) localRoom(_ context.Context, req *adminpb.ReplicaRoomRequest) 
 		leaving = append(leaving, raftid.StoreID(id))
 	}
 	room, known := s.memory.Room(int(req.Replicas), leaving...)
+	// Release 0.9 refuses a removal unless WithoutStores is set.
 	return &adminpb.ReplicaRoomResponse{Known: known, NeededBytes: room.Needed, LackingBytes: room.Lacking, WithoutStores: true}, nil
 }
