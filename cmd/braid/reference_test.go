@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/internal/tools/cli"
+	"braid/cmd/internal/testonly/reference"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the reference of the commands")
@@ -24,7 +24,7 @@ This page has the text of ` + "`braid COMMAND --help`" + ` for every command. Wi
 
 func TestReferenceIsCurrent(t *testing.T) {
 	t.Setenv("TMPDIR", "/tmp") // the default of a flag
-	want := referenceHead + cli.Reference(rootCommand())
+	want := referenceHead + reference.Markdown(rootCommand())
 	if *rewrite {
 		if err := os.WriteFile(referencePath, []byte(want), 0o644); err != nil {
 			t.Fatal(err)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -154,36 +153,22 @@ func receiveEnds(ctx context.Context, events clientv3.WatchChan, ends chan<- key
 
 // grantAll grants a lease for each key and puts the key with it.
 func grantAll(ctx context.Context, conns []*clientv3.Client, l *Load, opts Options, due []time.Time, progress func(Progress)) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var next atomic.Int64
-	var wg sync.WaitGroup
-	var mu sync.Mutex
-	for i := range opts.Clients {
-		conn := conns[i%len(conns)]
-		wg.Go(func() {
-			for ctx.Err() == nil {
-				n := next.Add(1) - 1
-				if n >= int64(len(due)) {
-					return
-				}
-				lease, err := conn.Grant(ctx, l.LeaseTTL)
-				if err == nil {
-					due[n] = time.Now().Add(time.Duration(lease.TTL) * time.Second)
-					_, err = conn.Put(ctx, l.Keys.Key(n), "", clientv3.WithLease(lease.ID))
-				}
-				if err != nil {
-					cancel(fmt.Errorf("granting leases: %w", err))
-					return
-				}
-				if progress != nil && n%64 == 0 {
-					mu.Lock()
-					progress(Progress{Phase: "granting", Done: float64(n) / float64(len(due))})
-					mu.Unlock()
-				}
-			}
-		})
-	}
-	wg.Wait()
-	return context.Cause(ctx)
+	var mu sync.Mutex // progress is for one goroutine
+	return Each(ctx, opts.Clients, int64(len(due)), func(ctx context.Context, worker int, n int64) error {
+		conn := conns[worker%len(conns)]
+		lease, err := conn.Grant(ctx, l.LeaseTTL)
+		if err == nil {
+			due[n] = time.Now().Add(time.Duration(lease.TTL) * time.Second)
+			_, err = conn.Put(ctx, l.Keys.Key(n), "", clientv3.WithLease(lease.ID))
+		}
+		if err != nil {
+			return fmt.Errorf("granting leases: %w", err)
+		}
+		if progress != nil && n%64 == 0 {
+			mu.Lock()
+			defer mu.Unlock()
+			progress(Progress{Phase: "granting", Done: float64(n) / float64(len(due))})
+		}
+		return nil
+	})
 }

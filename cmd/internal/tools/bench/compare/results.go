@@ -40,7 +40,7 @@ func Load(path string, r Results) error {
 		err = checkLoaded(r)
 	}
 	if err != nil {
-		return fmt.Errorf("%s is not a result file of this benchmark: %w", path, err)
+		return fmt.Errorf("%s is not a result file of this benchmark and release; remove it or name another: %w", path, err)
 	}
 	return nil
 }

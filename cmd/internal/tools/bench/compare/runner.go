@@ -43,7 +43,7 @@ type plan[C any] struct {
 	// configure is called before a cluster starts, and prepare before its first turn.
 	configure func(*servers) error
 	prepare   func(context.Context, *servers) (C, error)
-	// failed, if not nil, records a failure. One of starting a cluster counts for the first task.
+	// failed, if not nil, records a failure. One of starting a cluster counts for its first needed task.
 	failed func(c clusterID, task string, err error) error
 }
 
@@ -130,23 +130,23 @@ func (r *runner[C]) runSet(ctx context.Context, clusters []clusterID, rounds []i
 func (r *runner[C]) startSet(ctx context.Context, clusters []clusterID, rounds []int) (set []*running[C]) {
 	tasks := slices.Concat(r.phases...)
 	for _, id := range clusters {
-		needed := slices.ContainsFunc(tasks, func(t task[C]) bool {
+		first := slices.IndexFunc(tasks, func(t task[C]) bool {
 			return slices.ContainsFunc(rounds, func(round int) bool { return t.needed(id, round) })
 		})
-		if !needed || ctx.Err() != nil {
+		if first < 0 || ctx.Err() != nil {
 			continue
 		}
 		r.driver.note("starting " + id.String())
 		r.driver.Bar.Title(id.String())
 		s, err := r.launch(ctx, id)
 		if err != nil {
-			r.fail(ctx, id, tasks[0].name, err)
+			r.fail(ctx, id, tasks[first].name, err)
 			continue
 		}
 		state, err := r.prepare(ctx, s)
 		if err != nil {
 			s.noteLogs(ctx)
-			r.fail(ctx, id, tasks[0].name, fmt.Errorf("failed to prepare the cluster: %w", err))
+			r.fail(ctx, id, tasks[first].name, fmt.Errorf("failed to prepare the cluster: %w", err))
 			r.errs = append(r.errs, s.stop())
 			continue
 		}

@@ -89,6 +89,16 @@ func TestOtherSystemsAreMeasuredIfOneCannotStart(t *testing.T) {
 	}
 }
 
+// A resumed run forgets only the failures of unfinished stages.
+func TestFailedStartCountsForAnUnfinishedStage(t *testing.T) {
+	table := &Table{}
+	table.add(1, "puts", "missing", value{name: "rate", value: 7})
+	err := runStages(t.Context(), t, Options{Rounds: 1, Resume: true}, table, []System{{Name: "missing"}}, stage{name: "puts"}, stage{name: "gets"})
+	if err == nil || len(table.Failures) != 1 || table.Failures[0].Stage != "gets" {
+		t.Errorf("%v, %+v", err, table.Failures)
+	}
+}
+
 func TestResumeMeasuresOnlyMissingRounds(t *testing.T) {
 	table := &Table{}
 	table.add(1, "gets", Multi, value{name: "rate", value: 7})

@@ -94,10 +94,16 @@ func (t *scaleRun) splitRegions(ctx context.Context, keys []string) error {
 func (t *scaleRun) measureIdle(ctx context.Context) error {
 	t.note(fmt.Sprintf("measuring without load for %s", t.opts.Settle+t.opts.Duration))
 	m := &scaleMeter{servers: t.servers}
-	if err := errors.Join(bench.Pause(ctx, t.opts.Settle), m.begin(ctx)); err != nil {
+	if err := bench.Pause(ctx, t.opts.Settle); err != nil {
 		return err
 	}
-	if err := errors.Join(bench.Pause(ctx, t.opts.Duration), m.end(ctx), ctx.Err()); err != nil {
+	if err := m.begin(ctx); err != nil {
+		return err
+	}
+	if err := bench.Pause(ctx, t.opts.Duration); err != nil {
+		return err
+	}
+	if err := cmp.Or(m.end(ctx), ctx.Err()); err != nil {
 		return err
 	}
 	nodes := float64(t.nodes)

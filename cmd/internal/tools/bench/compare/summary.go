@@ -105,22 +105,32 @@ func (r *result) cpuPer(what string, n int64) value {
 }
 
 func fill(ctx context.Context, s *side) error {
-	return bench.Fill(ctx, s.target(), s.load("put"), s.show)
+	_, _, err := s.fillNoting(ctx, s.load("put"))
+	return err
+}
+
+// fillNoting writes each key of a load once, and notes each quarter.
+func (s *side) fillNoting(ctx context.Context, l bench.Load) (took time.Duration, retries int64, err error) {
+	began, noted := time.Now(), 0.0
+	err = bench.Fill(ctx, s.target(), l, func(p bench.Progress) {
+		s.show(p)
+		retries += p.Failed
+		if p.Done >= noted+0.25 {
+			noted += 0.25
+			s.note(fmt.Sprintf("%.0f%% loaded, %d retries", 100*noted, retries))
+		}
+	})
+	return time.Since(began), retries, err
 }
 
 func bulkLoad(ctx context.Context, s *side) error {
-	v := value{section: sectionUncached, name: "keys loaded in bulk (one run)", unit: "/s", higher: true}
-	began, before, reported := time.Now(), s.readCounter(), 0.0
-	if err := bench.Fill(ctx, s.target(), s.load("put"), func(p bench.Progress) {
-		s.show(p)
-		if v.failed += p.Failed; p.Done >= reported+0.25 {
-			reported += 0.25
-			s.note(fmt.Sprintf("%.0f%% loaded, %d retries", 100*reported, v.failed))
-		}
-	}); err != nil {
+	before := s.readCounter()
+	took, retries, err := s.fillNoting(ctx, s.load("put"))
+	if err != nil {
 		return err
 	}
-	v.value, v.reads = float64(s.space)/time.Since(began).Seconds(), s.readCounter().since(before)
+	v := value{section: sectionUncached, name: "keys loaded in bulk (one run)", unit: "/s", higher: true,
+		value: float64(s.space) / took.Seconds(), failed: retries, reads: s.readCounter().since(before)}
 	// etcd replays up to 10,000 entries at a restart and keeps them in memory. They should not be bulk transactions.
 	o := s.options(500, 0)
 	o.Count = min(12_000, s.space/10)
@@ -329,7 +339,7 @@ func firstCounts(ctx context.Context, s *side) ([]value, error) {
 		took = time.Since(began)
 		return nil
 	})
-	if err = cmp.Or(err, ctx.Err()); err != nil {
+	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, err
 	}
 	return []value{{section: sectionUncached, name: fmt.Sprintf("first counts of %s keys during writes", commas(size)), unit: "/s",

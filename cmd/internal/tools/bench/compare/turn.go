@@ -138,7 +138,8 @@ func (s *servers) readFiles(ctx context.Context) error {
 		defer f.Close()
 		// Sendfile copies nothing, so cached files take almost no time.
 		for sent := 1; sent != 0 && ctx.Err() == nil; {
-			if sent, err = syscall.Sendfile(int(null.Fd()), int(f.Fd()), nil, 16*mib); err != nil && err != syscall.EINTR {
+			sent, err = syscall.Sendfile(int(null.Fd()), int(f.Fd()), nil, 16*mib)
+			if err != nil && err != syscall.EINTR {
 				return fmt.Errorf("failed to read %s: %w", paths[n], err)
 			}
 		}

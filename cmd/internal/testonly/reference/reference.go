@@ -1,4 +1,5 @@
-package cli
+// Package reference writes the reference of the commands. A test of cmd/braid keeps the manual equal to it.
+package reference
 
 import (
 	"cmp"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"braid/cmd/internal/tools/cli"
 )
 
 // sharedFlagUses is the number of commands from which a flag is described only once. Below it, the detour costs the
@@ -24,8 +27,8 @@ type sharedFlags struct {
 	rows map[string]flagRow // by name
 }
 
-// Reference describes the commands below root in Markdown: an index, the flags that many share, and a section for each.
-func Reference(root *cobra.Command) string {
+// Markdown describes the commands below root: an index, the flags that many share, and a section for each.
+func Markdown(root *cobra.Command) string {
 	var b strings.Builder
 	b.WriteString("| Command | Purpose |\n|---|---|\n")
 	var families [][]*cobra.Command // each top-level command, followed by those below it
@@ -36,7 +39,7 @@ func Reference(root *cobra.Command) string {
 		}
 		var family []*cobra.Command
 		var rows []flagRow
-		Walk(top, func(cmd *cobra.Command) {
+		cli.Walk(top, func(cmd *cobra.Command) {
 			if cmd.Hidden {
 				return
 			}
