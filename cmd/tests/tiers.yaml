@@ -44,9 +44,7 @@ ci:
   # With empty caches, building these would use up the time of the tests that need them. The older release is the one
   # that a rolling upgrade refuses.
   - name: programs
-    run: |
-      go -C cmd/tests run ./etcdbin/build
-      go -C cmd/tests run ./etcdbin/build -released 2
+    run: go -C cmd/tests run ./etcdbin/build previous 0.8
     limit: 45m
 
   # One short run of each kind of process test, in three sequences. The release check runs these suites whole.
@@ -140,7 +138,7 @@ release:
   - name: programs
     run: |
       go -C cmd/tests run ./etcdbin/build
-      go -C cmd/tests run ./etcdbin/build -released -1
+      go -C cmd/tests run ./etcdbin/build -released
     limit: 45m
 
   # Suites that mostly wait

@@ -1,5 +1,6 @@
 // Command build puts etcd, etcdctl and braid into the cache directory and prints where they are.
-// With -older it builds the servers of etcd's earlier lines instead, and with -released N Braid's newest releases.
+// With -older it builds the servers of etcd's earlier lines instead, and with -released Braid's releases. Arguments
+// add single releases, such as previous or 0.8.
 package main
 
 import (
@@ -17,7 +18,7 @@ type program struct {
 
 func main() {
 	older := flag.Bool("older", false, "build the servers of etcd's earlier lines instead")
-	released := flag.Int("released", 0, "build this `number` of Braid's newest releases instead, or all for -1")
+	released := flag.Bool("released", false, "build Braid's releases instead")
 	flag.Parse()
 	programs := []program{{"etcd", etcdbin.Etcd}, {"etcdctl", etcdbin.Etcdctl}, {"braid", etcdbin.Braid}}
 	if *older {
@@ -26,19 +27,24 @@ func main() {
 			programs = append(programs, program{"etcd-" + version, func() (string, error) { return etcdbin.OlderEtcd(version) }})
 		}
 	}
-	if *released != 0 {
+	if *released {
 		releases, err := etcdbin.Releases()
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
-		if *released > 0 {
-			releases = releases[max(0, len(releases)-*released):]
-		}
 		programs = nil
 		for _, r := range releases {
 			programs = append(programs, program{r.Commit, r.Binary})
 		}
+	}
+	for _, name := range flag.Args() {
+		release, err := etcdbin.FindRelease(name)
+		if err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		programs = append(programs, program{release.Commit, release.Binary})
 	}
 	status := 0
 	for _, program := range programs {
