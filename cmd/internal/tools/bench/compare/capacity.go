@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -17,8 +16,8 @@ func capacitySuite() suite {
 		{life: fresh, once: true, flags: regionPerKey, stages: []stage{
 			{name: "idle", about: "the cost of --regions idle regions, also with a node down", measure: idleRegions},
 		}},
-		{life: fresh, once: true, space: largeSpace, flags: func(params) []string { return []string{"--region-replicas=3"} }, stages: []stage{
-			{name: "large", about: "latency with one and with --gib GiB, balance, memory and restart", measure: largeStore},
+		{life: fresh, once: true, flags: func(params) []string { return []string{"--region-replicas=3"} }, stages: []stage{
+			{name: "large", about: "latency in the first and last of --gib GiB, balance, memory and restart", measure: largeStore},
 		}},
 	}}
 }
@@ -103,13 +102,10 @@ func (s *side) idlePhase(ctx context.Context, running *servers) ([]value, error)
 	if err != nil {
 		return nil, err
 	}
-	var failed atomic.Int64
-	keys, began := s.regionKeys(), time.Now()
+	c, keys, began := &retryingClient{conns: conns}, s.regionKeys(), time.Now()
 	err = bench.Each(ctx, 64, keys.Space, func(ctx context.Context, client int, n int64) error {
-		return bench.Retry(ctx, &failed, func(ctx context.Context) error {
-			_, err := conns[client%len(conns)].Put(ctx, keys.Key(n), "v")
-			return err
-		})
+		_, _, err := c.do(ctx, client, clientv3.OpPut(keys.Key(n), "v"))
+		return err
 	})
 	writing := time.Since(began)
 	if bench.CloseAll(conns); err != nil {
@@ -132,6 +128,6 @@ func (s *side) idlePhase(ctx context.Context, running *servers) ([]value, error)
 		{name: "replicas", unit: unitCount, value: after[groupsMetric]},
 		{name: "Raft messages in " + s.Duration.String(), unit: unitCount, value: after[sent] - before[sent]},
 		{name: "syncs in " + s.Duration.String(), unit: unitCount, value: after[syncsMetric] - before[syncsMetric]},
-		{name: "a write to every region", unit: "s", value: writing.Seconds(), failed: failed.Load()},
+		{name: "a write to every region", unit: "s", value: writing.Seconds(), failed: c.failed.Load()},
 	}, nil
 }
