@@ -98,7 +98,7 @@ ci:
     limit: 10m
     lane: data
   - name: cases
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPartition$|TestRestartKeepsClients$|TestTxnAllOrNothing$|TestRevokedWatchEnds$|TestKeysOnlyNamesTheLease$|TestNewestRevision$' ./suites/cases
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPartition$|TestRestartKeepsClients$|TestTxnAllOrNothing$|TestRevokedWatchEnds$|TestRoleChangesDoNotCrashClientv3$|TestKeysOnlyNamesTheLease$|TestNewestRevision$' ./suites/cases
     skips: network namespaces cannot be made
     limit: 15m
   - name: clients

@@ -1,6 +1,7 @@
 package cases
 
 import (
+	"context"
 	"errors"
 	"io"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -118,6 +120,33 @@ func TestRevokedWatchEnds(t *testing.T) {
 			t.Errorf("got %v, %v", resp, err)
 		}
 	})
+}
+
+// clientv3 panics if a progress response closely follows the server's cancellation of a watch.
+func TestRoleChangesDoNotCrashClientv3(t *testing.T) {
+	parallel(t)
+	r := enableReaders(t, startSplit(t, 1))
+	client := r.add(t, "user", tc.URLs(r.Nodes[0])[0])
+	other := client.Watch(t.Context(), "z")
+	go func() {
+		for range other { // it keeps the stream open
+		}
+	}()
+	go func() {
+		for proc.Wait(t.Context(), 200*time.Microsecond) == nil {
+			_ = client.RequestProgress(t.Context()) // the watches report the stream's errors
+		}
+	}()
+	for range 100 {
+		ctx, cancel := context.WithCancel(t.Context())
+		watch := client.Watch(ctx, "a", clientv3.WithCreatedNotify())
+		await(t, "the creation", watch)
+		tc.Value(r.root.UserRevokeRole(bounds.Context(t), "user", "a"))(t)
+		rev := r.put(t, "a")
+		tc.Value(r.root.UserGrantRole(bounds.Context(t), "user", "a"))(t)
+		tc.Must(t, awaitEvent(bounds.Context(t), watch, rev))
+		cancel()
+	}
 }
 
 func TestPermittedWatchStays(t *testing.T) {
