@@ -251,6 +251,11 @@ release:
     remarks: '\d+ seeds from \d+'
     limit: 2h
     lane: compute
+  # This only shows that the micro-benchmarks still run.
+  - name: benchmarks
+    run: nice -n 19 make bench BENCHTIME=1x ARGS=-pgo=off
+    limit: 1h
+    lane: compute
   - name: mutants
     run: nice -n 19 make mutants
     limit: 2h
