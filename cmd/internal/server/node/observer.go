@@ -3,8 +3,12 @@ package node
 import (
 	"context"
 
+	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/rpc/oracle"
 	"braid/cmd/internal/server/store"
+	"braid/internal/raftid"
+	"braid/mvcc/engine"
+	"braid/pd/pdpb"
 	"braid/region/host"
 )
 
@@ -17,5 +21,15 @@ type orderObserver interface {
 	Close() error
 }
 
+// observedParts are what an orderObserver uses of a node.
+type observedParts struct {
+	Config *config.Config
+	Self   raftid.StoreID
+	Mode   pdpb.Mode
+	Engine *engine.Engine
+	Host   *host.Host
+	Fail   func(error)
+}
+
 // defaultObserver is nil unless a test build sets it.
-var defaultObserver func(*Node) (orderObserver, error)
+var defaultObserver func(observedParts) (orderObserver, error)

@@ -14,8 +14,8 @@ import (
 )
 
 // recordOrder connects a node to the order log, as the test build's overlay does.
-func recordOrder(n *Node) (orderObserver, error) {
-	return orderlog.Observe(orderlog.Node{Config: n.cfg, Self: n.self, Mode: n.initialMode(), Engine: n.engine, Host: n.host, Fail: n.fail})
+func recordOrder(parts observedParts) (orderObserver, error) {
+	return orderlog.Observe(orderlog.Node(parts))
 }
 
 // TestCommittedOrder: all nodes record the same, through a restart.

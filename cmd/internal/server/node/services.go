@@ -33,7 +33,7 @@ import (
 // point to later ones, and none fires before startServices.
 func (n *Node) openServices(dial transport.Config) error {
 	if n.tuning.observe != nil {
-		o, err := n.tuning.observe(n)
+		o, err := n.tuning.observe(observedParts{Config: n.cfg, Self: n.self, Mode: n.initialMode(), Engine: n.engine, Host: n.host, Fail: n.fail})
 		if err != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ type tuning struct {
 
 	onBound func() // see StartNotify; may be nil
 	// observe is called before the node applies anything; may be nil.
-	observe func(*Node) (orderObserver, error)
+	observe func(observedParts) (orderObserver, error)
 	// wrapSettings lets a test delay what the node knows of users and roles; may be nil.
 	wrapSettings func(*oracle.Settings) auth.Settings
 	// adjustGateway, connections and watchersMax let a test reach the limits on clients. Zero values change nothing.

@@ -9,7 +9,7 @@ import (
 // Every node of this build records the committed order.
 func init() {
 	wal.SegmentSizeBytes = 4 << 20 // each node preallocates two segments
-	defaultObserver = func(n *Node) (orderObserver, error) {
-		return orderlog.Observe(orderlog.Node{Config: n.cfg, Self: n.self, Mode: n.initialMode(), Engine: n.engine, Host: n.host, Fail: n.fail})
+	defaultObserver = func(parts observedParts) (orderObserver, error) {
+		return orderlog.Observe(orderlog.Node(parts))
 	}
 }
