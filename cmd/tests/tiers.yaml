@@ -49,7 +49,7 @@ ci:
 
   # One short run of each kind of process test, in three sequences. The release check runs these suites whole.
   - name: membership
-    run: go -C cmd/tests test -v -count=1 -short -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestOkToStop$|TestMoveAndDrain$|TestCopiesAreCompressed$|TestUpgrade$|TestOldData$|TestOldPeer|TestTrustFilesThatRefuseNobody$|TestRevokedMemberGetsNoMoreData$|TestJoinMistakes$|TestRemovalComparesFirst$' ./suites/membership
+    run: go -C cmd/tests test -v -count=1 -short -timeout 20m -parallel 4 -run 'TestLifecycle$|TestReplaceAndRemove$|TestJoin$|TestUpgrade$|TestOldData$|TestOldPeer|TestTrustFilesThatRefuseNobody$|TestRevokedMemberGetsNoMoreData$|TestJoinMistakes$|TestRemovalComparesFirst$' ./suites/membership
     limit: 25m
     lane: members
   - name: recovery
@@ -71,6 +71,16 @@ ci:
     run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestDoctorZones$' ./suites/doctor -enable
     limit: 15m
     lane: members
+  - name: standby
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 -run 'TestClients$|TestResume$|TestDeletedUserReadsNoLaterRevision$|TestUnconfirmedRevisions$' ./suites/standby
+    skips: needs -long
+    limit: 15m
+    lane: members
+  - name: harness
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./etcdbin ./fault ./netns ./proc ./scrape ./target ./testcluster ./tiers ./suites/large
+    skips: needs -(scale|copysets)|needs namespaces
+    limit: 10m
+    lane: members
   - name: comparisons
     needs: [program fuse-overlayfs]
     run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./suites/differential ./suites/process ./history ./suites/soak
@@ -86,16 +96,6 @@ ci:
     needs: [seaweedfs]
     run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPlain$|TestEncrypted$' ./suites/s3
     limit: 15m
-    lane: data
-  - name: standby
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 -run 'TestClients$|TestResume$|TestDeletedUserReadsNoLaterRevision$|TestUnconfirmedRevisions$' ./suites/standby
-    skips: needs -long
-    limit: 15m
-    lane: data
-  - name: harness
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./etcdbin ./fault ./netns ./proc ./scrape ./target ./testcluster ./tiers ./suites/large
-    skips: needs -(scale|copysets)|needs namespaces
-    limit: 10m
     lane: data
   - name: cases
     run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPartition$|TestRestartKeepsClients$|TestTxnAllOrNothing$|TestRevokedWatchEnds$|TestRoleChangesDoNotCrashClientv3$|TestKeysOnlyNamesTheLease$|TestNewestRevision$' ./suites/cases
