@@ -22,6 +22,7 @@ import (
 	"braid/cmd/internal/backup/backuppb"
 	"braid/cmd/internal/backup/objstore"
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/failure"
 	"braid/cmd/internal/server/diagnose/doctor"
 )
 
@@ -151,7 +152,7 @@ func (f *clientFlags) saveBackup(ctx context.Context, dest destination, o backup
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("backup cancelled: %s", st.Message())
 		}
-		errs = append(errs, fmt.Errorf("%s: %s", endpoint, withLoginHint(err)))
+		errs = append(errs, failure.CodeOf(err).Errorf("%s: %s", endpoint, withLoginHint(err)))
 		switch st.Code() {
 		case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Aborted, codes.Canceled:
 		case codes.Unimplemented:

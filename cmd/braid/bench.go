@@ -19,6 +19,7 @@ import (
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/endpoint"
 	"braid/cmd/internal/tools/bench"
+	"braid/cmd/internal/tools/cli"
 )
 
 // benchFlags are the flags of a load; each load registers those that it heeds.
@@ -180,7 +181,7 @@ func (f *benchFlags) runLoad(cmd *cobra.Command, measure bench.Measure) error {
 	if err := f.prepare(cmd); err != nil {
 		return err
 	}
-	if err := checkOutputs(cmd, "plot"); err != nil {
+	if err := cli.CheckOutputs(cmd, "plot"); err != nil {
 		return err
 	}
 	target, err := f.benchTarget(f.endpoints)

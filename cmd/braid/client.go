@@ -28,6 +28,7 @@ import (
 
 	"braid/cmd/internal/backup/changes"
 	"braid/cmd/internal/base/endpoint"
+	"braid/cmd/internal/base/failure"
 	"braid/cmd/internal/base/trust"
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/tools/bench"
@@ -263,13 +264,13 @@ func (f *clientFlags) withConn(cmd *cobra.Command, fn func(ctx context.Context, 
 			if reason, failed := bench.ConnectionError(text); failed {
 				text = "no connection: " + reason
 			}
-			errs = append(errs, fmt.Errorf("%s: %s", ep, text))
+			errs = append(errs, failure.CodeOf(err).Errorf("%s: %s", ep, text))
 		case codes.Unimplemented:
 			errs = append(errs, fmt.Errorf("%s does not serve braid's admin service for this command: is it the client URL of a braid node of this version?", ep))
 		case codes.DeadlineExceeded: // what the nodes before had to say is why there was no time left
-			return errors.Join(append(errs, fmt.Errorf("%s: %s", ep, status.Convert(err).Message()))...)
+			return errors.Join(append(errs, failure.CodeOf(err).Errorf("%s: %s", ep, status.Convert(err).Message()))...)
 		default:
-			return fmt.Errorf("%s: %s", ep, withLoginHint(err))
+			return failure.CodeOf(err).Errorf("%s: %s", ep, withLoginHint(err))
 		}
 	}
 	return errors.Join(errs...)

@@ -9,19 +9,14 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/failure"
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin"
 	"braid/cmd/internal/tools/cli"
 	"braid/cmd/internal/tools/cluster"
 )
-
-var etcdctlCommands = []string{
-	"alarm", "auth", "compaction", "defrag", "del", "elect", "endpoint", "get", "lease", "lock", "member", "move-leader",
-	"put", "role", "snapshot", "txn", "user", "watch",
-}
 
 func rootCommand() *cobra.Command {
 	root := &cobra.Command{
@@ -31,11 +26,11 @@ func rootCommand() *cobra.Command {
 		DisableAutoGenTag: true,
 		Args:              cobra.ArbitraryArgs, // or its own words for an unknown command, in several lines
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return &config.UsageError{Msg: fmt.Sprintf("unknown command %q%s", args[0], commandHint(cmd, args[0]))}
+			return &config.UsageError{Msg: fmt.Sprintf("unknown command %q%s", args[0], cli.CommandHint(cmd, args[0]))}
 		},
 	}
 	root.FParseErrWhitelist.UnknownFlags = true // report an unknown command, not its flags
-	root.SetFlagErrorFunc(flagError)
+	root.SetFlagErrorFunc(cli.FlagError)
 	root.AddCommand(doctorCommand(), usageCommand(), limitCommand(), regionCommand(), storeCommand(), operatorCommand(), schedulerCommand(), pdCommand(), clusterCommand(), backupCommand(), restoreCommand(), recoverCommand(), debugCommand(), benchCommand())
 	root.AddCommand(standbyCommand(), statefulSetCommand())
 	root.AddCommand(etcdProxyCommand("gateway"), etcdProxyCommand("grpc-proxy"))
@@ -51,20 +46,18 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 	}
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	err := cli.Execute(root, args)
+	format, err := cli.Execute(root, args)
 	if err == nil {
 		return exitOK
 	}
 	if status, ok := errors.AsType[exitStatus](err); ok {
 		return int(status)
 	}
-	fmt.Fprintf(stderr, "braid: %s\n", config.RedactError(err, args))
-	var node *cluster.NodeError
-	if errors.As(err, &node) {
-		for _, line := range node.Last {
-			fmt.Fprintln(stderr, line)
-		}
+	var details []string
+	if node, ok := errors.AsType[*cluster.NodeError](err); ok {
+		details = node.Last
 	}
+	cli.PrintError(stderr, format, err, args, details)
 	if _, ok := errors.AsType[*config.UsageError](err); ok {
 		return exitUsage
 	}
@@ -79,55 +72,11 @@ func usage(err error) error {
 	return &config.UsageError{Msg: config.OneLine(err)}
 }
 
-// group is a command that only has subcommands; a wrong or missing one is a usage error that
-// names the nearest.
+// group is a command that only has subcommands.
 func group(use, short string, subs ...*cobra.Command) *cobra.Command {
-	c := &cobra.Command{Use: use, Short: short, RunE: func(cmd *cobra.Command, args []string) error {
-		if len(args) == 0 {
-			return &config.UsageError{Msg: fmt.Sprintf("%s needs a subcommand; see %s --help", cmd.CommandPath(), cmd.CommandPath())}
-		}
-		msg := fmt.Sprintf("%s has no subcommand %q", cmd.CommandPath(), args[0])
-		if near := nearest(args[0], subcommands(cmd)); near != "" {
-			msg += fmt.Sprintf("; did you mean %s?", near)
-		}
-		return &config.UsageError{Msg: msg}
-	}}
+	c := &cobra.Command{Use: use, Short: short, RunE: cli.NeedSubcommand}
 	c.AddCommand(subs...)
 	return c
-}
-
-// flagError names the nearest flag in place of one that does not exist, as a node does.
-func flagError(cmd *cobra.Command, err error) error {
-	var unknown *pflag.NotExistError
-	if !errors.As(err, &unknown) || unknown.GetSpecifiedShortnames() != "" {
-		return &config.UsageError{Msg: err.Error()}
-	}
-	var flags []string
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { flags = append(flags, f.Name) })
-	msg := fmt.Sprintf("unknown flag --%s", unknown.GetSpecifiedName())
-	if near := nearest(unknown.GetSpecifiedName(), flags); near != "" {
-		msg += fmt.Sprintf("; did you mean --%s?", near)
-	}
-	return &config.UsageError{Msg: fmt.Sprintf("%s (%s --help lists all flags)", msg, cmd.CommandPath())}
-}
-
-func subcommands(cmd *cobra.Command) (names []string) {
-	for _, c := range cmd.Commands() {
-		names = append(names, c.Name())
-	}
-	return names
-}
-
-// nearest is the name that is closest to a word, "" when none is close: at most two edits, fewer for
-// short words, of which many are close to each other.
-func nearest(word string, names []string) string {
-	best, bestD := "", min(2, len(word)/2)+1
-	for _, name := range names {
-		if d := config.EditDistance(word, name); d < min(bestD, len(name)) {
-			best, bestD = name, d
-		}
-	}
-	return best
 }
 
 // exactArgs is cobra.ExactArgs with a usage error.
@@ -290,9 +239,9 @@ func storeID(pd *adminpb.PDStatusResponse, s string) (uint64, error) {
 	}
 	switch len(ids) {
 	case 0:
-		return 0, fmt.Errorf("no store has the name or id %q; braid store list shows them", s)
+		return 0, failure.NotFound.Errorf("no store has the name or id %q; braid store list shows them", s)
 	case 1:
 		return ids[0], nil
 	}
-	return 0, fmt.Errorf("%q names several stores; use one of the ids %x", s, ids)
+	return 0, failure.Invalid.Errorf("%q names several stores; use one of the ids %x", s, ids)
 }

@@ -172,7 +172,7 @@ func (f *compareFlags) defaultSystems() []string {
 }
 
 func (f *compareFlags) prepareOutputs(cmd *cobra.Command) error {
-	if err := checkDistinct(cmd, "keep", "plot", "markdown"); err != nil {
+	if err := cli.CheckDistinct(cmd, "keep", "plot", "markdown"); err != nil {
 		return err
 	}
 	if !f.render && f.Dir != "" { // the outputs may be inside it
@@ -186,11 +186,11 @@ func (f *compareFlags) prepareOutputs(cmd *cobra.Command) error {
 		}
 	}
 	if !f.render && f.Keep != "" {
-		if err := checkWritable(f.Keep + ".tmp"); err != nil { // compare.Save renames this file
+		if err := cli.CheckWritable(f.Keep + ".tmp"); err != nil { // compare.Save renames this file
 			return fmt.Errorf("--keep: %w", err)
 		}
 	}
-	return checkOutputs(cmd, "plot", "markdown")
+	return cli.CheckOutputs(cmd, "plot", "markdown")
 }
 
 func (f *compareFlags) run(cmd *cobra.Command, nodeFlags []string) (err error) {

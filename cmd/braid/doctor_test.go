@@ -56,12 +56,3 @@ func TestDoctorCommand(t *testing.T) {
 		}
 	}
 }
-
-func TestDoctorKeepsTLS(t *testing.T) {
-	f := clientFlags{endpoints: []string{"https://n1:2379"}}
-	for url, want := range map[string]bool{"https://n2:2379": true, "http://n2:2379": false, "https://n1:2379": false} {
-		if got := f.mayFollow(url); got != want {
-			t.Errorf("mayFollow(%s) = %t", url, got)
-		}
-	}
-}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/internal/base/failure"
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/adminpb"
 )
@@ -52,7 +53,7 @@ func (f *clientFlags) follow(cmd *cobra.Command, op *operation) error {
 		} else if time.Since(op.answered) < unreachableMax {
 			continue
 		}
-		return fmt.Errorf("%s; the %s continues: braid store list shows it, and %s cancels it", status.Convert(err).Message(), op.name, op.cancel)
+		return failure.CodeOf(err).Errorf("%s; the %s continues: braid store list shows it, and %s cancels it", status.Convert(err).Message(), op.name, op.cancel)
 	}
 }
 

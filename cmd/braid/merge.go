@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/failure"
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/admin"
 )
@@ -78,7 +79,7 @@ func mergeRegions(cmd *cobra.Command, f *clientFlags, ids [2]uint64, wait bool) 
 				return err
 			}
 			if pair[i] == nil {
-				return fmt.Errorf("region %d not found; braid region list shows the regions", id)
+				return failure.NotFound.Errorf("region %d not found; braid region list shows the regions", id)
 			}
 		}
 		slices.SortFunc(pair[:], func(a, b *adminpb.Region) int { return bytes.Compare(a.StartKey, b.StartKey) })

@@ -10,6 +10,7 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/diagnose/stopcheck"
+	"braid/cmd/internal/tools/examine"
 )
 
 // storePoll is one look at the cluster.
@@ -29,9 +30,9 @@ func (f *clientFlags) pollStores(cmd *cobra.Command, names []string, judge func(
 		return err
 	}
 	for {
-		survey, err := f.examineCluster(cmd.Context(), io.Discard)
+		survey, err := f.examiner().Cluster(cmd.Context(), io.Discard)
 		poll := storePoll{survey: survey}
-		if _, unavailable := errors.AsType[unavailableError](err); unavailable {
+		if _, unavailable := errors.AsType[examine.UnavailableError](err); unavailable {
 			poll.unavailable, err = err, nil
 		} else if err == nil {
 			poll.ids, err = stopcheck.Resolve(survey, names)

@@ -20,7 +20,7 @@ func parseOnly(path string, flags ...string) (*cobra.Command, string, error) {
 	var stderr strings.Builder
 	root.SetOut(io.Discard)
 	root.SetErr(&stderr)
-	err := cli.Execute(root, append(strings.Fields(path), flags...))
+	_, err := cli.Execute(root, append(strings.Fields(path), flags...))
 	return cmd, stderr.String(), err
 }
 

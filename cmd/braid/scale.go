@@ -94,7 +94,7 @@ func scaleCommand() *cobra.Command {
 		if plot != "" && !o.Loads.HasRates() {
 			return &config.UsageError{Msg: "--plot needs put or a load of the table in --loads"}
 		}
-		if err := checkOutputs(cmd, "save", "keep", "plot"); err != nil {
+		if err := cli.CheckOutputs(cmd, "save", "keep", "plot"); err != nil {
 			return err
 		}
 		o.Command, o.Bar = commandLine(os.Args[1:]), bench.NewBar(io.Discard)

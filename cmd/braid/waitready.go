@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/failure"
 )
 
 func waitReadyCommand(f *clientFlags) *cobra.Command {
@@ -19,7 +20,7 @@ func waitReadyCommand(f *clientFlags) *cobra.Command {
 				case obstacle == "":
 					return true, nil
 				case time.Now().After(end):
-					return false, fmt.Errorf("%s is not ready after %v: %s; see its log", names[0], timeout, obstacle)
+					return false, failure.Unreachable.Errorf("%s is not ready after %v: %s; see its log", names[0], timeout, obstacle)
 				case obstacle != last:
 					last = obstacle
 					fmt.Fprintf(cmd.ErrOrStderr(), "waiting for %s: %s\n", names[0], obstacle)

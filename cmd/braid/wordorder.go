@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -39,30 +38,4 @@ func commandFirst(args []string) []string {
 		}
 	}
 	return args
-}
-
-// commandHint says what to run instead of an unknown command.
-func commandHint(root *cobra.Command, word string) string {
-	const node = "; a node is started with flags alone, see braid --help"
-	var nested []string
-	for _, group := range root.Commands() {
-		if slices.Contains(subcommands(group), word) {
-			nested = append(nested, fmt.Sprintf(`"%s %s"`, group.CommandPath(), word))
-		}
-	}
-	switch near := nearest(word, subcommands(root)); {
-	case word == "version":
-		return `; run "braid --version"`
-	case word == "start":
-		return node + `; "braid cluster start" runs a local cluster`
-	case slices.Contains(etcdctlCommands, word):
-		return fmt.Sprintf(`; etcdctl works with Braid: run "etcdctl %s"`, word)
-	case len(nested) > 0:
-		return fmt.Sprintf("; did you mean %s?", strings.Join(nested, " or "))
-	case near != "":
-		return fmt.Sprintf("; did you mean %s?", near)
-	case config.FileHint(word) != "":
-		return config.FileHint(word)
-	}
-	return node
 }

@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/internal/backup/backuppb"
 	"braid/cmd/internal/backup/objstore"
+	"braid/cmd/internal/base/failure"
 	"braid/internal/export"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -45,7 +46,7 @@ func OpenIn(ctx context.Context, s objstore.Store, keys objstore.Keys) (*Reader,
 		case !errors.Is(err, fs.ErrNotExist):
 			return nil, err
 		}
-		return nil, fmt.Errorf("%s is not a backup: it does not exist, or has no %s", s, manifestFile)
+		return nil, failure.NotFound.Errorf("%s is not a backup: it does not exist, or has no %s", s, manifestFile)
 	}
 	if err == nil {
 		r.Manifest, r.Checksum, err = decodeManifest(data)

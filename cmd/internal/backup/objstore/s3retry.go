@@ -13,6 +13,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"braid/cmd/internal/base/failure"
 	"braid/internal/backoff"
 )
 
@@ -104,29 +105,32 @@ func transient(err error) bool {
 type requestError struct {
 	code, text string
 	full       bool
+	kind       failure.Code
 }
 
 func (e requestError) Error() string { return e.text }
+
+func (e requestError) FailureCode() failure.Code { return e.kind }
 
 func (e requestError) Is(target error) bool { return e.full && target == syscall.ENOSPC }
 
 func (s *S3) describe(err error) error {
 	r, responded := errors.AsType[minio.ErrorResponse](err)
 	if !responded {
-		return requestError{text: err.Error()}
+		return requestError{text: err.Error(), kind: failure.CodeOf(err)}
 	}
-	what := "the S3 request failed"
+	what, kind := "the S3 request failed", failure.Other
 	switch {
 	case r.Code == minio.NoSuchBucket:
-		what = fmt.Sprintf("bucket %s does not exist at %s", s.bucket, s.client().EndpointURL())
+		what, kind = fmt.Sprintf("bucket %s does not exist at %s", s.bucket, s.client().EndpointURL()), failure.NotFound
 	case r.Code == "InvalidAccessKeyId" || r.Code == "SignatureDoesNotMatch" || r.Code == "ExpiredToken":
-		what = "the S3 server rejected the credentials"
+		what, kind = "the S3 server rejected the credentials", failure.Denied
 	case r.Code == minio.AccessDenied:
-		what = "access denied: check the S3 credentials and their permissions"
+		what, kind = "access denied: check the S3 credentials and their permissions", failure.Denied
 	case otherRegion(err) != "":
 		what = fmt.Sprintf("bucket %s is in region %q", s.bucket, r.Region)
 	}
-	return requestError{r.Code, fmt.Sprintf("%s (%.300q)", what, r.Code+": "+r.Error()), full(r)}
+	return requestError{r.Code, fmt.Sprintf("%s (%.300q)", what, r.Code+": "+r.Error()), full(r), kind}
 }
 
 // errorCode returns S3's code for an error of retry.

@@ -77,8 +77,9 @@ func choice(words []string) string {
 	return strings.Join(words[:len(words)-1], ", ") + " or " + words[len(words)-1]
 }
 
-// Execute runs the command that args name. Any error before that command starts is a *config.UsageError.
-func Execute(root *cobra.Command, args []string) error {
+// Execute runs the command that args name, and returns its output format. Any error before that command starts is a
+// *config.UsageError.
+func Execute(root *cobra.Command, args []string) (format string, err error) {
 	started := false
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if err := checkRepeats(cmd, args); err != nil {
@@ -92,11 +93,16 @@ func Execute(root *cobra.Command, args []string) error {
 		return err
 	}
 	root.SetArgs(args)
-	err := root.Execute()
+	cmd, err := root.ExecuteC()
 	if err != nil && !started {
-		return &config.UsageError{Msg: err.Error()}
+		return requestedFormat(args), &config.UsageError{Msg: err.Error()}
 	}
-	return err
+	if f := cmd.Flag("write-out"); f != nil {
+		format = f.Value.String()
+	} else if cmd.HasSubCommands() { // the subcommand is unknown
+		format = requestedFormat(args)
+	}
+	return format, err
 }
 
 // Commands lists every command that is not hidden, with its arguments and its summary.

@@ -20,6 +20,7 @@ import (
 	"strings"
 
 	"braid/cmd/internal/base/config"
+	"braid/cmd/internal/base/failure"
 	"braid/cmd/internal/base/notation"
 	"braid/cmd/internal/tools/launch"
 )
@@ -84,7 +85,7 @@ type State struct {
 }
 
 // ErrNone is returned when a directory holds no cluster.
-var ErrNone = errors.New("no cluster here")
+var ErrNone = failure.NotFound.Errorf("no cluster here")
 
 // DirFlag is how a command names the directory, "" for the default.
 func DirFlag(dir string) string {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/cmd/internal/base/failure"
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/internal/raftid"
 )
@@ -30,13 +31,13 @@ func find(pd *adminpb.PDStatusResponse, name string) (*adminpb.Store, error) {
 	removed := slices.DeleteFunc(slices.Clone(pd.RemovedStores), differs)
 	switch {
 	case len(listed) > 1:
-		return nil, fmt.Errorf("%q names several stores; use an id from braid store list", name)
+		return nil, failure.Invalid.Errorf("%q names several stores; use an id from braid store list", name)
 	case len(listed) == 1:
 		return listed[0], nil
 	case len(removed) > 0: // those of one name have replaced each other, or are equally gone
 		return removed[0], nil
 	}
-	return nil, fmt.Errorf("no store has the name or id %q; braid store list shows them", name)
+	return nil, failure.NotFound.Errorf("no store has the name or id %q; braid store list shows them", name)
 }
 
 // checkQuorum explains why a request would only time out.
@@ -51,7 +52,7 @@ func checkQuorum(pd *adminpb.PDStatusResponse) error {
 		}
 	}
 	if voters > 0 && alive < raftid.Quorum(voters) {
-		return fmt.Errorf("the cluster has no quorum: the endpoint reaches %d of the placement group's %d voters; "+
+		return failure.Unreachable.Errorf("the cluster has no quorum: the endpoint reaches %d of the placement group's %d voters; "+
 			"start the other members that are down, or use braid recover if they are lost", alive, voters)
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/cmd/internal/base/failure"
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
@@ -214,10 +215,10 @@ func Resolve(s *doctorpb.Survey, names []string) (ids []uint64, err error) {
 			}
 		}
 		if len(found) == 0 {
-			return nil, fmt.Errorf("no store has the name or id %q; braid store list shows them", name)
+			return nil, failure.NotFound.Errorf("no store has the name or id %q; braid store list shows them", name)
 		}
 		if len(found) > 1 {
-			return nil, fmt.Errorf("%q names several stores; use one of the ids %x", name, found)
+			return nil, failure.Invalid.Errorf("%q names several stores; use one of the ids %x", name, found)
 		}
 		ids = append(ids, found[0])
 	}

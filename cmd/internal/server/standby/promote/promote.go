@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/internal/base/failure"
 	"braid/cmd/internal/rpc/standbypb"
 )
 
@@ -98,7 +99,7 @@ func (p *Promotion) cutOver(ctx context.Context) (*standbypb.CutOverEvent, error
 		if err == nil || !remote {
 			return event, err
 		}
-		errs = append(errs, fmt.Errorf("%s: %s", endpoint, p.WithHint(err)))
+		errs = append(errs, failure.CodeOf(err).Errorf("%s: %s", endpoint, p.WithHint(err)))
 		if st.Code() == codes.Unimplemented {
 			errs[len(errs)-1] = fmt.Errorf("%s is not a standby: --endpoints must name the new cluster, not its source", endpoint)
 		}

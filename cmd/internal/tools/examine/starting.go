@@ -1,4 +1,4 @@
-package main
+package examine
 
 import (
 	"context"
@@ -25,9 +25,9 @@ const handshakePatience = 500 * time.Millisecond
 
 // examineStarting asks over HTTP for as long as the gRPC handshake is pending: a node completes none before it has
 // had a quorum. Without a survey, it returns the last reason that the node gave, if any.
-func (f *clientFlags) examineStarting(ctx context.Context, conn *grpc.ClientConn, address string) (_ *doctorpb.Survey, reason string) {
+func (c *Client) examineStarting(ctx context.Context, conn *grpc.ClientConn, address string) (_ *doctorpb.Survey, reason string) {
 	for endpoint.HandshakePending(ctx, conn, handshakePatience) {
-		code, body, err := f.getSurvey(ctx, address)
+		code, body, err := c.getSurvey(ctx, address)
 		if err != nil {
 			break // the gRPC call reports connection failures
 		}
@@ -46,8 +46,8 @@ func (f *clientFlags) examineStarting(ctx context.Context, conn *grpc.ClientConn
 	return nil, reason
 }
 
-func (f *clientFlags) getSurvey(ctx context.Context, endpoint string) (code int, body []byte, err error) {
-	target, secure, err := f.target(endpoint)
+func (c *Client) getSurvey(ctx context.Context, endpoint string) (code int, body []byte, err error) {
+	target, secure, err := c.Target(endpoint)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -61,7 +61,7 @@ func (f *clientFlags) getSurvey(ctx context.Context, endpoint string) (code int,
 	}
 	if secure {
 		u.Scheme = "https"
-		if transport.TLSClientConfig, err = f.tlsConfig(); err != nil {
+		if transport.TLSClientConfig, err = c.TLSConfig(); err != nil {
 			return 0, nil, err
 		}
 	}
@@ -70,8 +70,8 @@ func (f *clientFlags) getSurvey(ctx context.Context, endpoint string) (code int,
 		return 0, nil, err
 	}
 	req.Header.Set(gateway.ProgramHeader, "doctor")
-	if f.user != "" {
-		req.SetBasicAuth(f.user, f.password)
+	if c.User != "" {
+		req.SetBasicAuth(c.User, c.Password)
 	}
 	resp, err := transport.RoundTrip(req) // follows no redirect, so the password goes nowhere else
 	if err != nil {
