@@ -80,6 +80,11 @@ func printDiagnosis(w io.Writer, format string, d *doctor.Diagnosis) error {
 	if d.Standby != nil {
 		fmt.Fprintf(&out, "standby: %s\n\n", d.Standby.Summary)
 	}
+	header := "NODE HEALTH REPLICAS LEADERS COMMITTED ORDERED APPLIED WAL-SYNC DISK RELEASE"
+	zoned := slices.ContainsFunc(d.Nodes, func(n doctor.Node) bool { return n.Zone != "" })
+	if zoned {
+		header += " ZONE"
+	}
 	var rows [][]string
 	for _, n := range d.Nodes {
 		figures := slices.Repeat([]string{"-"}, 8)
@@ -91,9 +96,12 @@ func printDiagnosis(w io.Writer, format string, d *doctor.Diagnosis) error {
 			figures = []string{fmt.Sprint(f.Replicas), fmt.Sprint(f.Leaders), fmt.Sprint(f.Committed), fmt.Sprint(f.Ordered), fmt.Sprint(f.Applied),
 				latency, fmt.Sprintf("%.0f%%", 100*f.DiskShare), cmp.Or(doctor.Printable(f.Version), "unknown")}
 		}
+		if zoned {
+			figures = append(figures, cmp.Or(n.Zone, "-"))
+		}
 		rows = append(rows, append([]string{n.Name, n.Health}, figures...))
 	}
-	if err := table(&out, "NODE HEALTH REPLICAS LEADERS COMMITTED ORDERED APPLIED WAL-SYNC DISK RELEASE", rows); err != nil {
+	if err := table(&out, header, rows); err != nil {
 		return err
 	}
 	if d.Copying != nil {

@@ -189,6 +189,10 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 	if st.Progress != nil {
 		header += incomingHeader
 	}
+	zoned := slices.ContainsFunc(st.Stores, func(s *adminpb.StoreStatus) bool { return s.Zone != "" })
+	if zoned {
+		header += " ZONE"
+	}
 	var rows [][]string
 	for _, s := range st.Stores {
 		row := []string{fmt.Sprintf("%x", s.Id), cmp.Or(s.Name, "-"), s.State, fmt.Sprint(s.Alive),
@@ -200,6 +204,9 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		}
 		if st.Progress != nil {
 			row = append(row, incomingColumns(s.Incoming)...)
+		}
+		if zoned {
+			row = append(row, cmp.Or(s.Zone, "-"))
 		}
 		rows = append(rows, row)
 	}
@@ -250,6 +257,7 @@ type storeJSON struct {
 	Disk       *storeDiskJSON    `json:"disk,omitempty"`
 	Incoming   *copying.Incoming `json:"incoming,omitempty"`
 	LastChoice bool              `json:"unfit,omitempty"`
+	Zone       string            `json:"zone,omitempty"`
 }
 
 type storeDiskJSON struct {
@@ -263,7 +271,7 @@ func storeToJSON(s *adminpb.StoreStatus) storeJSON {
 	if d := s.Disk; d != nil {
 		disk = &storeDiskJSON{d.LogicalBytes, d.PhysicalBytes, d.AvailableBytes}
 	}
-	return storeJSON{newMemberJSON(s.Id, s.Name), s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole, disk, copying.IncomingFrom(s.Incoming), s.Unfit}
+	return storeJSON{newMemberJSON(s.Id, s.Name), s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole, disk, copying.IncomingFrom(s.Incoming), s.Unfit, s.Zone}
 }
 
 // printStoresJSON prints ids as numbers, like the other commands and unlike protojson.

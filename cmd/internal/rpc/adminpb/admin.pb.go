@@ -1936,6 +1936,7 @@ type StoreStatus struct {
 	Incoming      *Backlog               `protobuf:"bytes,10,opt,name=incoming,proto3" json:"incoming,omitempty"`                           // unset if the scheduler did not respond
 	Unfit         bool                   `protobuf:"varint,11,opt,name=unfit,proto3" json:"unfit,omitempty"`                                // it is a last choice for leadership; never set by or for releases before 0.7
 	RegionBytes   uint64                 `protobuf:"varint,12,opt,name=region_bytes,json=regionBytes,proto3" json:"region_bytes,omitempty"` // the size of its regions on disk; zero if the scheduler did not respond
+	Zone          string                 `protobuf:"bytes,13,opt,name=zone,proto3" json:"zone,omitempty"`                                   // as last heard; empty if it has none, if it is unknown, and through release 0.9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2052,6 +2053,13 @@ func (x *StoreStatus) GetRegionBytes() uint64 {
 		return x.RegionBytes
 	}
 	return 0
+}
+
+func (x *StoreStatus) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
 }
 
 type StoreDisk struct {
@@ -2443,7 +2451,7 @@ const file_cmd_internal_rpc_adminpb_admin_proto_rawDesc = "" +
 	"\aregions\x18\x02 \x01(\x04R\aregions\x12)\n" +
 	"\x10regions_resizing\x18\x03 \x01(\x04R\x0fregionsResizing\x12\x1f\n" +
 	"\vpd_resizing\x18\x04 \x01(\bR\n" +
-	"pdResizing\"\xe5\x02\n" +
+	"pdResizing\"\xf9\x02\n" +
 	"\vStoreStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2457,7 +2465,8 @@ const file_cmd_internal_rpc_adminpb_admin_proto_rawDesc = "" +
 	"\bincoming\x18\n" +
 	" \x01(\v2\x17.braid.admin.v1.BacklogR\bincoming\x12\x14\n" +
 	"\x05unfit\x18\v \x01(\bR\x05unfit\x12!\n" +
-	"\fregion_bytes\x18\f \x01(\x04R\vregionBytes\"\xf7\x01\n" +
+	"\fregion_bytes\x18\f \x01(\x04R\vregionBytes\x12\x12\n" +
+	"\x04zone\x18\r \x01(\tR\x04zone\"\xf7\x01\n" +
 	"\tStoreDisk\x12#\n" +
 	"\rlogical_bytes\x18\x01 \x01(\x04R\flogicalBytes\x12%\n" +
 	"\x0ephysical_bytes\x18\x02 \x01(\x04R\rphysicalBytes\x12'\n" +

@@ -68,6 +68,7 @@ type Config struct {
 	Sizer          host.Sizer
 	Placement      Placement
 	NameOf         func(raftid.StoreID) string // of a removed member
+	ZoneOf         func(raftid.StoreID) string // as last heard
 	IsLastChoice   func(raftid.StoreID) bool   // as of its last probe
 	Compared       func(mvcc.Span) time.Time   // when the local data last was; zero if never
 	RequestTimeout time.Duration

@@ -88,7 +88,7 @@ func (s *Server) ClusterStatus(ctx context.Context, _ *adminpb.ClusterStatusRequ
 	v := s.cfg.Placement.Inspect(ctx, d)
 	resp, disks := v.Status(s.pdStatus()), s.cfg.Store.Disk.OfMembers(ctx, time.Second)
 	for _, st := range resp.Stores {
-		st.Disk = disks[raftid.StoreID(st.Id)]
+		st.Disk, st.Zone = disks[raftid.StoreID(st.Id)], s.cfg.ZoneOf(raftid.StoreID(st.Id))
 		st.Unfit = st.Alive && s.cfg.IsLastChoice(raftid.StoreID(st.Id))
 	}
 	return resp, nil

@@ -23,6 +23,7 @@ import (
 	"braid/cmd/internal/server/usage"
 	"braid/gateway"
 	"braid/internal/budget"
+	"braid/internal/raftid"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/transport"
@@ -69,6 +70,7 @@ func (n *Node) openServices(dial transport.Config) error {
 	n.openMembership()
 	n.admin = admin.NewServer(admin.Config{
 		ClusterID: n.cluster, Peers: n.peers, Oracle: n.oracle, Store: n.store, Sizer: n.engine, Placement: n.membership,
+		ZoneOf: func(id raftid.StoreID) string { return n.zones.Zone(id) },
 		NameOf: n.peering.NameOf, IsLastChoice: n.net.IsLastChoice, Compared: n.repair.Ledger.Compared, RequestTimeout: n.requestTimeout(), Logger: n.log,
 	})
 	n.recovery = online.New(online.Config{
@@ -224,6 +226,8 @@ func (n *Node) openDiagnostics() {
 		Oracle: n.oracle, Store: n.store, Raft: n.raft, WAL: n.wal,
 	})
 	n.zones = zones.NewTracker(zones.Config{Zone: n.cfg.Zone, Expected: n.cfg.ExpectZone, Peers: n.peers, Placement: n.oracle, Logger: n.log})
+	n.net.OnUp(n.zones.PeerChanged)
+	n.net.OnDown(n.zones.PeerChanged)
 	certificates := certificatesOf(n)
 	n.registry.MustRegister(n.zones, certificates)
 	n.survey = survey.New(survey.Config{

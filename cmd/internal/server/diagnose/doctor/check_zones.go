@@ -20,6 +20,42 @@ func zone(m *doctorpb.Member) string {
 	return m.Zone
 }
 
+// InZone returns the members that are in a zone, or were when they were last heard.
+func (c *Cluster) InZone(name string) []*doctorpb.Member {
+	return slices.DeleteFunc(slices.Clone(c.members), func(m *doctorpb.Member) bool { return zone(m) != name })
+}
+
+// Zones returns the known zones, in order.
+func (c *Cluster) Zones() (names []string) {
+	for _, m := range c.members {
+		if zone(m) != "" {
+			names = append(names, zone(m))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// zonesDown names the zones in which no member responds.
+func (c *Cluster) zonesDown() (findings []Finding) {
+	for _, z := range c.Zones() {
+		members := c.InZone(z)
+		if slices.ContainsFunc(members, func(m *doctorpb.Member) bool { return m.Report != nil || c.up[m.Id] }) {
+			continue
+		}
+		var names []string
+		for _, m := range members {
+			names = append(names, name(m))
+		}
+		findings = append(findings, Finding{
+			Code: "zone-down", Severity: Warning, Area: Placement, Zone: Printable(z), Summary: "zone " + Printable(z) + " is down",
+			Evidence: []string{"no reporting node hears from any member known to be in it: " + strings.Join(names, ", ")},
+			Next:     []Step{{"Check the zone's power and network first. Until it is back, ask before you stop another member.", "braid store ok-to-stop MEMBER"}},
+		})
+	}
+	return findings
+}
+
 // Descriptor returns a group's id and peers.
 func Descriptor(g *doctorpb.Group) pdpb.Descriptor {
 	d := pdpb.Descriptor{ID: raftid.GroupID(g.Id)}

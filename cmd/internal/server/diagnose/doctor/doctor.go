@@ -86,10 +86,10 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 	c := NewCluster(s)
 	// Causes come before their symptoms.
 	findings := slices.Concat(
-		c.generations(), c.perNode(unusableTLSFiles), c.untrustedMembers(), c.largePackets(), c.perNode(c.blockedData, faultyLastChoice, undoneTransfer), c.membership(), c.perNode(unreadValues), c.overload(), c.perNode(expiringCertificates, diskLatency, diskSpace, writeStall, memoryPressure, droppedAuditRecords),
+		c.generations(), c.perNode(unusableTLSFiles), c.untrustedMembers(), c.largePackets(), c.perNode(c.blockedData, faultyLastChoice, undoneTransfer), c.zonesDown(), c.membership(), c.perNode(unreadValues), c.overload(), c.perNode(expiringCertificates, diskLatency, diskSpace, writeStall, memoryPressure, droppedAuditRecords),
 		c.corruption(), c.differences(), c.alarms(), c.quorums(), c.spareVoters(), c.missingVoters(), c.partitions(),
 		c.perNode(c.rebuildingReplicas, c.catchingUpReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, c.partialLearner, slowWatchers),
-		c.perNode(misreadSettings, misreadRetention), c.compaction(), c.fullPrefixes(), c.tenants(), c.malformedLimits(), c.leaseStorm(), c.hotKeys(), c.scheduling(), c.unknownZones(), c.zoneRisks(), c.standbyFindings(),
+		c.perNode(misreadSettings, misreadRetention), c.unequalSettings(), c.compaction(), c.fullPrefixes(), c.tenants(), c.malformedLimits(), c.leaseStorm(), c.hotKeys(), c.scheduling(), c.unknownZones(), c.zoneRisks(), c.standbyFindings(),
 	)
 	d := Diagnosis{
 		ClusterID: fmt.Sprintf("%x", s.ClusterId), Status: Healthy, Revision: c.newest().GetRevision(), Regions: len(s.Regions),

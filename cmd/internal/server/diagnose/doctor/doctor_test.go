@@ -233,6 +233,15 @@ func findingCases() []findingCase {
 		{"old operator", "warning operator-stuck[2]", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600})},
 		{"finished operator", "healthy", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600, Result: "done"})},
 		{"misread settings", "warning misread-settings@n2", func(s fixture) { s.node(2).Values = map[string]float64{"braid_config_misread_settings": 1} }},
+		{"unequal settings", "warning settings-differ", func(s fixture) {
+			s.node(1).SharedSettings, s.node(2).SharedSettings = map[string]string{"region-leaders": "apart"}, map[string]string{"region-leaders": "together"}
+		}},
+		{"settings of one member, beside older releases", "healthy", func(s fixture) { s.node(1).SharedSettings = map[string]string{"region-leaders": "apart"} }},
+		{"--single-group after a conversion", "healthy", func(s fixture) {
+			s.node(1).SharedSettings, s.node(2).SharedSettings = map[string]string{"single-group": "true"}, map[string]string{"single-group": "false"}
+		}},
+		{"zone down", "warning zone-down node-down@n5 no-spare-voter[3]", func(s fixture) { s.Members[4].Zone = "c"; s.kill(5) }},
+		{"part of a zone down", "warning node-down@n5 no-spare-voter[3]", func(s fixture) { s.node(4).Zone, s.Members[4].Zone = "c", "c"; s.kill(5) }},
 		{"misread retention", "warning compaction-retention@n2", func(s fixture) { s.node(2).Storage.RetentionWarning = "read as hours" }},
 		{"waiting writes", "warning overloaded", func(s fixture) { s.node(2).Overload = &pb.Overload{Waiting: 9, WaitSeconds: 1} }},
 		{"rival", "critical two-generations", func(s fixture) { s.node(2).Rivals = []*pb.Rival{{Node: "http://old", Generation: "1"}} }},

@@ -147,6 +147,10 @@ var sections = []section{
 		meaning: "A learner is not a full copy of the cluster. It receives every region only while there are at most `--region-replicas` voters.",
 		action:  "If it is still receiving copies, wait before you promote it or rely on it. Otherwise promote it, and rely on [backups](backup.md).",
 	}, {
+		code:    "zone-down",
+		meaning: "No member of the named zone responds. A zone is named only if a running node has heard from its members since its own start.",
+		action:  "Check the zone's power and network before you replace its members.",
+	}, {
 		code:    "zone-risk",
 		meaning: "Losing the named zone would cost PD or some regions their quorum.",
 		action:  "The finding says whether the scheduler can fix that, or members must be started or added. See [zones](zones.md#check-the-placement).",
@@ -204,6 +208,10 @@ var sections = []section{
 		code:    "misread-settings",
 		meaning: "A member has [ignored a setting](configuration.md), or uses a value with a stray character. Its log names them.",
 		action:  "Correct the configuration so that it names the data directory in use, and restart the member.",
+	}, {
+		code:    "settings-differ",
+		meaning: "Members disagree on a setting that [`braid.yaml`](braid.yaml) says must be the same. Members of release 0.9 are not compared, nor are those that leave out `--region-replicas` or `--region-split-keys`.",
+		action:  "Correct the members that differ, and restart each when it is [ok to stop](monitoring.md#stop-a-member-safely).",
 	}, {
 		code:    "compaction-retention",
 		meaning: "A member's `--auto-compaction-retention` was probably meant for the other `--auto-compaction-mode`, so it almost never compacts.",

@@ -224,3 +224,18 @@ func Resolve(s *doctorpb.Survey, names []string) (ids []uint64, err error) {
 	}
 	return ids, nil
 }
+
+// ResolveZones returns the ids of the members in some zones. One whose zone is unknown has not reported, and so counts
+// towards no quorum anyway.
+func ResolveZones(s *doctorpb.Survey, zones []string) (ids []uint64, err error) {
+	c := doctor.NewCluster(s)
+	for _, zone := range zones {
+		if !slices.Contains(c.Zones(), zone) {
+			return nil, failure.NotFound.Errorf("no store is known to be in zone %q; the known zones are %q", zone, c.Zones())
+		}
+		for _, m := range c.InZone(zone) {
+			ids = append(ids, m.Id)
+		}
+	}
+	return ids, nil
+}

@@ -46,7 +46,7 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 	r := &doctorpb.NodeReport{
 		Version: version.Get().Version, Zone: c.Flags.Zone, Serving: c.Serving(), Revision: int64(c.Revision()),
 		Leases: uint64(leases.Leases), LeasesOverdue: uint64(leases.Overdue), Cpus: c.CPUs(), Standby: c.Standby(),
-		AdvertisedPeerUrls: types.URLs(c.Flags.InitialAdvertisePeerURLs).StringSlice(), PageUrl: pageURL(c.Flags),
+		AdvertisedPeerUrls: types.URLs(c.Flags.InitialAdvertisePeerURLs).StringSlice(), PageUrl: pageURL(c.Flags), SharedSettings: c.Flags.SharedSettings(),
 		IgnoredLimits: c.Limits.Ignored(), FullPrefixes: c.Limits.Full(), Tenants: c.Limits.MostTroubled(),
 		Memory: &doctorpb.Memory{
 			Budget: uint64(memory.Capacity), Waiting: uint64(memory.Waiting), Resident: uint64(resources.ResidentBytes()), NodeBudget: uint64(c.MemoryBudget),

@@ -11,7 +11,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/peercall"
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
@@ -22,7 +21,7 @@ import (
 
 const (
 	pollInterval = 5 * time.Second
-	// A zone changes only at a restart, which may fall between two polls. Known ones are asked for again this often.
+	// refreshPolls is how often known zones are asked for again, and those of removed members forgotten.
 	refreshPolls = 12
 )
 
@@ -56,10 +55,12 @@ type Config struct {
 // background, so that a scrape only reads the result. It is a prometheus.Collector, and safe for concurrent use.
 type Tracker struct {
 	cfg      Config
-	assessed inputs // owned by Run
+	assessed inputs        // owned by Run
+	changed  chan struct{} // wakes Run
 
 	mu    sync.Mutex
 	zones map[raftid.StoreID]string
+	stale map[raftid.StoreID]bool // to be asked as soon as they are up
 	risks []Risk
 }
 
@@ -72,7 +73,18 @@ type inputs struct {
 // NewTracker registers the handler for peers.
 func NewTracker(cfg Config) *Tracker {
 	zoneCall.HandleInline(cfg.Peers, func(_ raftid.StoreID, _ peercall.None, reply func([]byte, error)) { reply([]byte(cfg.Zone), nil) })
-	return &Tracker{cfg: cfg, zones: map[raftid.StoreID]string{cfg.Peers.Self: cfg.Zone}}
+	return &Tracker{cfg: cfg, changed: make(chan struct{}, 1), stale: map[raftid.StoreID]bool{}, zones: map[raftid.StoreID]string{cfg.Peers.Self: cfg.Zone}}
+}
+
+// PeerChanged has a peer asked for its zone without delay, because it may have restarted in another. It does not block.
+func (t *Tracker) PeerChanged(id raftid.StoreID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.stale[id] = true
+	select {
+	case t.changed <- struct{}{}:
+	default:
+	}
 }
 
 // Zone returns the last known zone of a member, or "".
@@ -91,9 +103,19 @@ func (t *Tracker) Note(id raftid.StoreID, zone string) {
 
 // Run keeps the zones and the metric up to date until ctx ends.
 func (t *Tracker) Run(ctx context.Context) {
-	for polls := 1; task.Sleep(ctx, pollInterval) == nil; polls++ {
-		t.poll(ctx, polls%refreshPolls == 0)
-		t.assess()
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+	for polls := 1; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.changed:
+			t.poll(ctx, false)
+		case <-tick.C:
+			t.poll(ctx, polls%refreshPolls == 0)
+			t.assess()
+			polls++
+		}
 	}
 }
 
@@ -103,14 +125,18 @@ func (t *Tracker) poll(ctx context.Context, refresh bool) {
 	if refresh {
 		maps.DeleteFunc(t.zones, func(id raftid.StoreID, _ string) bool { return id != t.cfg.Peers.Self && !slices.Contains(members, id) })
 	} else {
-		peers = slices.DeleteFunc(peers, func(id raftid.StoreID) bool { _, known := t.zones[id]; return known })
+		peers = slices.DeleteFunc(peers, func(id raftid.StoreID) bool { _, known := t.zones[id]; return known && !t.stale[id] })
 	}
+	clear(t.stale) // a peer that is down is marked again when it comes up
 	t.mu.Unlock()
 	zones, failures := zoneCall.CallAll(ctx, t.cfg.Peers, peers, peercall.None{})
 	for id, zone := range zones {
 		t.Note(id, string(zone))
 	}
 	for id, err := range failures {
+		t.mu.Lock()
+		t.stale[id] = true
+		t.mu.Unlock()
 		t.cfg.Logger.Debug("failed to read a member's zone", zap.Stringer("member-id", id), zap.Error(err))
 	}
 }

@@ -542,9 +542,11 @@ type NodeReport struct {
 	UnusableTlsFiles []*UnusableFile    `protobuf:"bytes,38,rep,name=unusable_tls_files,json=unusableTlsFiles,proto3" json:"unusable_tls_files,omitempty"`
 	PeerTrust        *PeerTrust         `protobuf:"bytes,39,opt,name=peer_trust,json=peerTrust,proto3" json:"peer_trust,omitempty"` // absent through release 0.9
 	// Where a browser finds the status page, without its path; empty if nowhere. Unset if the client URLs serve it.
-	PageUrl       *string `protobuf:"bytes,40,opt,name=page_url,json=pageUrl,proto3,oneof" json:"page_url,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PageUrl *string `protobuf:"bytes,40,opt,name=page_url,json=pageUrl,proto3,oneof" json:"page_url,omitempty"`
+	// The flags that must be equal on all members, by name, without secrets. An absent one is unknown, or asks for nothing.
+	SharedSettings map[string]string `protobuf:"bytes,41,rep,name=shared_settings,json=sharedSettings,proto3" json:"shared_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -841,6 +843,13 @@ func (x *NodeReport) GetPageUrl() string {
 		return *x.PageUrl
 	}
 	return ""
+}
+
+func (x *NodeReport) GetSharedSettings() map[string]string {
+	if x != nil {
+		return x.SharedSettings
+	}
+	return nil
 }
 
 // UnusableFile is a certificate, key, CA file or revocation list that a running node fails to reload.
@@ -2164,7 +2173,7 @@ type History_Period struct {
 
 func (x *History_Period) Reset() {
 	*x = History_Period{}
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[27]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2176,7 +2185,7 @@ func (x *History_Period) String() string {
 func (*History_Period) ProtoMessage() {}
 
 func (x *History_Period) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[27]
+	mi := &file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2248,7 +2257,7 @@ const file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\x86\x0f\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xa3\x10\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -2294,13 +2303,17 @@ const file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "
 	"\x12unusable_tls_files\x18& \x03(\v2\x1d.braid.doctor.v1.UnusableFileR\x10unusableTlsFiles\x129\n" +
 	"\n" +
 	"peer_trust\x18' \x01(\v2\x1a.braid.doctor.v1.PeerTrustR\tpeerTrust\x12\x1e\n" +
-	"\bpage_url\x18( \x01(\tH\x00R\apageUrl\x88\x01\x01\x1a<\n" +
+	"\bpage_url\x18( \x01(\tH\x00R\apageUrl\x88\x01\x01\x12X\n" +
+	"\x0fshared_settings\x18) \x03(\v2/.braid.doctor.v1.NodeReport.SharedSettingsEntryR\x0esharedSettings\x1a<\n" +
 	"\x0eDownSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a9\n" +
 	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01B\v\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\x1aA\n" +
+	"\x13SharedSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
 	"\t_page_urlJ\x04\b!\x10\"\"@\n" +
 	"\fUnusableFile\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x1a\n" +
@@ -2431,7 +2444,7 @@ func file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(
 }
 
 var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(ReplicaFault_Kind)(0),                  // 0: braid.doctor.v1.ReplicaFault.Kind
 	(*ExamineRequest)(nil),                  // 1: braid.doctor.v1.ExamineRequest
@@ -2461,21 +2474,22 @@ var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_goTypes = []a
 	(*Requests)(nil),                        // 25: braid.doctor.v1.Requests
 	nil,                                     // 26: braid.doctor.v1.NodeReport.DownSinceEntry
 	nil,                                     // 27: braid.doctor.v1.NodeReport.ValuesEntry
-	(*History_Period)(nil),                  // 28: braid.doctor.v1.History.Period
-	(*usagepb.Report)(nil),                  // 29: braid.usage.v1.Report
-	(*adminpb.Peer)(nil),                    // 30: braid.admin.v1.Peer
-	(*adminpb.SchedulerStatusResponse)(nil), // 31: braid.admin.v1.SchedulerStatusResponse
-	(*standbypb.StatusResponse)(nil),        // 32: braid.standby.v1.StatusResponse
-	(*limitpb.Tenant)(nil),                  // 33: braid.limit.v1.Tenant
+	nil,                                     // 28: braid.doctor.v1.NodeReport.SharedSettingsEntry
+	(*History_Period)(nil),                  // 29: braid.doctor.v1.History.Period
+	(*usagepb.Report)(nil),                  // 30: braid.usage.v1.Report
+	(*adminpb.Peer)(nil),                    // 31: braid.admin.v1.Peer
+	(*adminpb.SchedulerStatusResponse)(nil), // 32: braid.admin.v1.SchedulerStatusResponse
+	(*standbypb.StatusResponse)(nil),        // 33: braid.standby.v1.StatusResponse
+	(*limitpb.Tenant)(nil),                  // 34: braid.limit.v1.Tenant
 }
 var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	4,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
 	5,  // 1: braid.doctor.v1.Survey.pd:type_name -> braid.doctor.v1.Group
 	5,  // 2: braid.doctor.v1.Survey.regions:type_name -> braid.doctor.v1.Group
-	29, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
+	30, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
 	3,  // 4: braid.doctor.v1.Survey.rivals:type_name -> braid.doctor.v1.Rival
 	6,  // 5: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
-	30, // 6: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
+	31, // 6: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
 	12, // 7: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
 	15, // 8: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
 	15, // 9: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
@@ -2485,31 +2499,32 @@ var file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []i
 	19, // 13: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
 	20, // 14: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
 	21, // 15: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
-	31, // 16: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
+	32, // 16: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
 	14, // 17: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
-	32, // 18: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
+	33, // 18: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
 	26, // 19: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
 	11, // 20: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
-	33, // 21: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
+	34, // 21: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
 	10, // 22: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
 	3,  // 23: braid.doctor.v1.NodeReport.rivals:type_name -> braid.doctor.v1.Rival
 	9,  // 24: braid.doctor.v1.NodeReport.expiring_certificates:type_name -> braid.doctor.v1.Certificate
 	27, // 25: braid.doctor.v1.NodeReport.values:type_name -> braid.doctor.v1.NodeReport.ValuesEntry
 	7,  // 26: braid.doctor.v1.NodeReport.unusable_tls_files:type_name -> braid.doctor.v1.UnusableFile
 	8,  // 27: braid.doctor.v1.NodeReport.peer_trust:type_name -> braid.doctor.v1.PeerTrust
-	13, // 28: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	13, // 29: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 30: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	28, // 31: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	24, // 32: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	25, // 33: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 34: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 35: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	35, // [35:36] is the sub-list for method output_type
-	34, // [34:35] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	28, // 28: braid.doctor.v1.NodeReport.shared_settings:type_name -> braid.doctor.v1.NodeReport.SharedSettingsEntry
+	13, // 29: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	13, // 30: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 31: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	29, // 32: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	24, // 33: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	25, // 34: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 35: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 36: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	36, // [36:37] is the sub-list for method output_type
+	35, // [35:36] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_init() }
@@ -2525,7 +2540,7 @@ func file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc), len(file_cmd_internal_server_diagnose_doctor_doctorpb_doctor_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
