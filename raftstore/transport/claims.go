@@ -55,7 +55,8 @@ func decodeClaim(b []byte) (standing.Claim, error) {
 
 // peerClaim is what a peer last said of itself.
 type peerClaim struct {
-	last atomic.Pointer[standing.Claim] // nil until one arrives
+	last    atomic.Pointer[standing.Claim] // nil until one arrives
+	absence absence
 }
 
 func (p *peer) receiveClaim(payload []byte) error {
@@ -64,6 +65,9 @@ func (p *peer) receiveClaim(payload []byte) error {
 		return err
 	}
 	p.claim.last.Store(&claim)
+	if claim.Stopping {
+		p.claim.absence.announce(time.Now(), p.t.cfg.DownAfter)
+	}
 	for {
 		highest := p.t.peersIndex.Load()
 		if claim.Index <= highest {

@@ -128,7 +128,7 @@ func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) 
 			var logging sync.WaitGroup
 			if method == methodFrames && c.route != last {
 				logging.Go(func() {
-					if c.outlasts(newUntil) {
+					if c.outlasts(p.claim.absence.quietUntil(newUntil)) {
 						last = c.route
 						p.logRoute(last)
 					}
@@ -144,7 +144,7 @@ func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) 
 		if p.ctx.Err() != nil {
 			return
 		}
-		said = p.say(method, said, err, time.Now().Before(newUntil))
+		said = p.say(method, said, err, time.Now().Before(p.claim.absence.quietUntil(newUntil)))
 		if p.t.cfg.Metrics.Failed != nil && method != methodLink { // a peer on another route has no link
 			p.t.cfg.Metrics.Failed(p.id)
 		}
@@ -193,7 +193,7 @@ func (p *peer) logRoute(r route.Route) {
 // say logs why there is no stream, once as long as the reason is the same, and returns the reason.
 // Only the stream of frames speaks: the other fails with it. A refusal is an error of the
 // configuration, everything else passes.
-func (p *peer) say(method, said string, err error, isNew bool) string {
+func (p *peer) say(method, said string, err error, quiet bool) string {
 	what := ""
 	if err != nil {
 		what = status.Convert(err).Message()
@@ -210,9 +210,9 @@ func (p *peer) say(method, said string, err error, isNew bool) string {
 			f(p.id, err)
 		}
 	}
-	expected := isNew && (status.Code(err) == codes.Unavailable || status.Code(err) == codes.Canceled)
+	expected := quiet && (status.Code(err) == codes.Unavailable || status.Code(err) == codes.Canceled)
 	if expected {
-		what = "new: " + what // so that the same reason is logged again as a warning
+		what = "expected: " + what // so that the same reason is logged again as a warning
 	}
 	if what == said {
 		return what

@@ -23,8 +23,8 @@ func (t *Transport) Leave(ctx context.Context) error {
 	for id := range *t.peers.Load() {
 		calls.Go(func() {
 			_, err := t.Call(ctx, id, methodLeave, nil)
-			// A call that was not sent went to a peer that is down.
-			if ce, ok := errors.AsType[*CallError](err); ok && ce.Sent {
+			// A call that was not sent went to a peer that is down. One that stops too may end without a response.
+			if ce, ok := errors.AsType[*CallError](err); ok && ce.Sent && !t.Stopping(id) {
 				mu.Lock()
 				defer mu.Unlock()
 				failed = errors.Join(failed, fmt.Errorf("store %s: %w", id, err))
@@ -41,6 +41,7 @@ func (t *Transport) serveLeave(_ context.Context, from raftid.StoreID, _ []byte,
 		reply(nil, nil)
 		return
 	}
+	p.claim.absence.announce(time.Now(), t.cfg.DownAfter)
 	q := p.calls
 	q.mu.Lock()
 	defer q.mu.Unlock()

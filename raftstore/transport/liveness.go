@@ -20,7 +20,10 @@ func (p *peer) met(incarnation uint64) {
 	}
 	p.life.Unlock()
 	if restarted {
-		p.t.notifyDown(p.id)
+		p.t.notifyDown(p)
+	}
+	if another {
+		p.claim.absence.end(time.Now(), p.t.cfg.DownAfter)
 	}
 	p.heard()
 }

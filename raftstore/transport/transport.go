@@ -397,7 +397,7 @@ func (t *Transport) watch() {
 				signal(p.pingNow)
 			}
 			if p.look(p.reroute()) {
-				t.notifyDown(p.id)
+				t.notifyDown(p)
 			}
 			if p.revived.Swap(false) {
 				p.path.endDoubt() // its absence explains the pings that it has not answered
@@ -409,8 +409,13 @@ func (t *Transport) watch() {
 	}
 }
 
-func (t *Transport) notifyDown(id raftid.StoreID) {
-	t.log.Warn("peer is down or has restarted", zap.Stringer("store", id))
+func (t *Transport) notifyDown(p *peer) {
+	id := p.id
+	if p.claim.absence.begin(time.Now()) {
+		t.log.Info("peer has stopped as announced", zap.Stringer("store", id))
+	} else {
+		t.log.Warn("peer is down or has restarted", zap.Stringer("store", id))
+	}
 	if t.cfg.Metrics.Disconnected != nil {
 		t.cfg.Metrics.Disconnected(id)
 	}

@@ -5,6 +5,7 @@ package testcluster
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -51,6 +52,22 @@ func Etcd(t *testing.T) string { return Value(etcdbin.Etcd())(t) }
 
 // FreeAddr returns an unused loopback address.
 func FreeAddr(t *testing.T) string { return Value(proc.FreeAddrs(1))(t)[0] }
+
+// FreePorts returns the first of n consecutive free ports, below those of proc.FreeAddrs.
+func FreePorts(t *testing.T, n int) int {
+	free := 0
+	for port := 10_000 + rand.IntN(1000); port < 12_000; port++ {
+		if proc.Probe(fmt.Sprintf("127.0.0.1:%d", port)) != nil {
+			free = 0
+			continue
+		}
+		if free++; free == n {
+			return port - n + 1
+		}
+	}
+	t.Fatal("no free ports")
+	return 0
+}
 
 // LogDir returns a temporary directory that outlives a failed test.
 func LogDir(t *testing.T) string {

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -39,12 +40,12 @@ func (l *Leaders) TransferAll(ctx context.Context, timeout time.Duration) {
 		for again := false; !again; {
 			select {
 			case <-ctx.Done():
-				l.cfg.Logger.Warn("stopping before all leadership was transferred", zap.Int("groups", l.keeps(given, round)))
+				l.logKept(l.keeps(given, round))
 				return
 			case <-retry.C:
 				again = true
 			case <-look.C:
-				if l.keeps(given, round) == 0 {
+				if len(l.keeps(given, round)) == 0 {
 					return
 				}
 			}
@@ -52,15 +53,26 @@ func (l *Leaders) TransferAll(ctx context.Context, timeout time.Duration) {
 	}
 }
 
-// keeps counts the groups led here that another replica could lead, and those given away of which no new
-// leader is known.
-func (l *Leaders) keeps(given map[raftid.GroupID]bool, round int) (count int) {
-	for _, st := range l.cfg.Raft.Statuses() {
-		if _, ok := l.successor(&st, round); ok || given[st.ID] && st.Leader == 0 {
-			count++
+// logKept warns unless each of the groups has another voter that is stopping, which may leave nobody to take over.
+func (l *Leaders) logKept(groups []raftid.GroupID) {
+	level := zap.InfoLevel
+	for _, id := range groups {
+		if !slices.ContainsFunc(l.descriptorOf(id).Voters(), l.cfg.Network.Stopping) {
+			level = zap.WarnLevel
 		}
 	}
-	return count
+	l.cfg.Logger.Log(level, "stopping before all leadership was transferred", zap.Int("groups", len(groups)))
+}
+
+// keeps returns the groups led here that another replica could lead, and those given away of which no new
+// leader is known.
+func (l *Leaders) keeps(given map[raftid.GroupID]bool, round int) (groups []raftid.GroupID) {
+	for _, st := range l.cfg.Raft.Statuses() {
+		if _, ok := l.successor(&st, round); ok || given[st.ID] && st.Leader == 0 {
+			groups = append(groups, st.ID)
+		}
+	}
+	return groups
 }
 
 // successor returns the replica that should take over a locally led group.

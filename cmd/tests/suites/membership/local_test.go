@@ -2,30 +2,12 @@ package membership
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"regexp"
 	"strings"
 	"testing"
 
-	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
-
-// freePorts returns the first of n consecutive free ports, below those of proc.FreeAddrs.
-func freePorts(t *testing.T, n int) int {
-	free := 0
-	for port := 10_000 + rand.IntN(1000); port < 12_000; port++ {
-		if proc.Probe(fmt.Sprintf("127.0.0.1:%d", port)) != nil {
-			free = 0
-			continue
-		}
-		if free++; free == n {
-			return port - n + 1
-		}
-	}
-	t.Fatal("no free ports")
-	return 0
-}
 
 // TestLocalCluster replaces the only original node of a trial cluster, with restarts in between.
 func TestLocalCluster(t *testing.T) {
@@ -48,7 +30,7 @@ func TestLocalCluster(t *testing.T) {
 		tc.Must(t, err)
 		return out
 	}
-	cluster("start", "--nodes=1", fmt.Sprint("--base-port=", freePorts(t, 6)), multiGroup)
+	cluster("start", "--nodes=1", fmt.Sprint("--base-port=", tc.FreePorts(t, 6)), multiGroup)
 	defer cluster("stop")
 	ctl("put", "key", "value")
 	refused(t, "last node")(try("remove", "n1"))
@@ -72,7 +54,7 @@ func TestLocalCluster(t *testing.T) {
 func TestLocalClusterTakesNodeFlags(t *testing.T) {
 	t.Parallel()
 	bin, dir := tc.Braid(t), t.TempDir()
-	port := freePorts(t, 2)
+	port := tc.FreePorts(t, 2)
 	bounds.Run(t, bin, "cluster", "start", "--dir", dir, "--region-replicas", "3", "--unsafe-no-fsync", "--nodes=1", fmt.Sprint("--base-port=", port), "--", "--zone=a").Text()
 	defer func() { bounds.Run(t, bin, "cluster", "stop", "--dir", dir).Text() }()
 	out := bounds.Run(t, bin, "store", "list", "-o", "json", fmt.Sprint("--endpoints=127.0.0.1:", port)).Text()
