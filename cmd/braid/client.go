@@ -216,7 +216,7 @@ func loginHint(err error) string {
 	case changes.Is(err, rpctypes.ErrUserNotFound):
 		return " (the certificate's common name is no user: pass root's certificate, or --user)"
 	case status.Code(err) == codes.PermissionDenied:
-		return " (the user needs the root role)"
+		return " (the user needs the root role, or another role that allows this; braid roles --help lists them)"
 	}
 	return ""
 }

@@ -63,6 +63,7 @@ var examples = []string{
 	"store remove n4",
 	"+ scheduler resume",
 	"+? doctor",
+	"+? config check",
 	"+ limit set /a/*/ --size=1GiB",
 	"+ limit list",
 	"limit remove /a/*/",

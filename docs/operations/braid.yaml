@@ -159,7 +159,7 @@ peer-cert-allowed-cn: braid-member
 #distributed-tracing-sampling-rate: 0
 
 # On an empty data directory, adds this member to the running cluster at these client URLs; see grow.md.
-# The CA and the certificate default to this member's own. With authentication, the user needs the root role.
+# The CA and the certificate default to this member's own. With authentication, the user needs the role braid-join or root.
 #join:
 #join-cacert:
 #join-cert:

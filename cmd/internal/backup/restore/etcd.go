@@ -39,31 +39,39 @@ type Import struct {
 // Run imports the locked directory, unless it has no etcd database or already holds a store. An interrupted import
 // starts over.
 func (im *Import) Run(ctx context.Context) error {
+	if needed, err := im.Needed(); !needed {
+		return err
+	}
+	if err := im.run(ctx); err != nil {
+		return fmt.Errorf("data directory %s was written by etcd and cannot be imported: %w", im.Dir.Data, err)
+	}
+	return nil
+}
+
+// Needed reports whether Run would import anything, or why it would refuse to. It changes nothing.
+func (im *Import) Needed() (bool, error) {
 	dir := im.Dir.Data
 	restored, err := datadir.ReadRestored(dir)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if err := im.checkNotLost(); err != nil {
-		return err
+		return false, err
 	}
 	if restored != nil || exists(dir, datadir.IdentityFile) {
-		return im.checkUnchanged(restored)
+		return false, im.checkUnchanged(restored)
 	}
 	if !exists(im.Dir.Database()) {
-		return nil
+		return false, nil
 	}
 	if im.Dir.WAL != "" && datadir.Claims(dir, im.Dir.WAL) {
-		return fmt.Errorf("etcd's --wal-dir %s is in a folder that Braid needs: move it to %s, and leave out --wal-dir", im.Dir.WAL, filepath.Join(im.Dir.Member(), "wal"))
+		return false, fmt.Errorf("etcd's --wal-dir %s is in a folder that Braid needs: move it to %s, and leave out --wal-dir", im.Dir.WAL, filepath.Join(im.Dir.Member(), "wal"))
 	}
 	if datadir.HasWAL(dir) || exists(dir, datadir.StateDir) && !exists(dir, datadir.RestoringDir) {
-		return fmt.Errorf("data directory %s holds etcd's files and a store without %s: bring that file back, or move %s and %s away to import etcd's files",
+		return false, fmt.Errorf("data directory %s holds etcd's files and a store without %s: bring that file back, or move %s and %s away to import etcd's files",
 			dir, datadir.IdentityFile, im.ownWAL(), datadir.StateDir)
 	}
-	if err := im.run(ctx); err != nil {
-		return fmt.Errorf("data directory %s was written by etcd and cannot be imported: %w", dir, err)
-	}
-	return nil
+	return true, nil
 }
 
 // ownWAL names Braid's WAL in advice to move it away. etcd's WAL, which may be in the same folder, must stay.

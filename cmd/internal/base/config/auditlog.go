@@ -90,7 +90,7 @@ func (c *Config) openAuditOutput() (io.WriteCloser, error) {
 	if err == nil && !info.Mode().IsRegular() || slices.ContainsFunc(c.LogOutputs, isSame) {
 		return nil, fmt.Errorf("%s must be stdout, stderr or a regular file of its own, because it is rotated", c.AuditLog)
 	}
-	return logfile.Open(c.AuditLog, logfile.Options{Rotate: true, Rotation: c.LogRotationJSON, Replay: true})
+	return c.openLogFile(c.AuditLog, logfile.Options{Rotate: true, Rotation: c.LogRotationJSON, Replay: true})
 }
 
 // borrowStream returns a writer whose Close leaves the stream open.

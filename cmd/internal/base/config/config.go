@@ -170,6 +170,7 @@ type Config struct {
 	TracingSamplingRate                                   int64
 
 	log        *zap.Logger                 // set by Prepare
+	dryRun     bool                        // set by DryRun
 	logDropped *atomic.Uint64              // set by BuildLogger
 	generated  struct{ client, peer bool } // the certificates that Prepare made
 	clientCAs  *trust.UsedCAs              // set by Prepare

@@ -127,14 +127,14 @@ func (c *Config) openLogOutputs() (outputs []io.WriteCloser, err error) {
 }
 
 // openLogOutput opens a path or, as etcd does, a file URL.
-func (c *Config) openLogOutput(name string) (*logfile.File, error) {
+func (c *Config) openLogOutput(name string) (io.WriteCloser, error) {
 	if u, err := url.Parse(name); err == nil && u.Scheme == "file" {
 		if u.Host != "" && u.Host != "localhost" {
 			return nil, fmt.Errorf("%s: the host of a file URL must be empty or localhost", name)
 		}
 		name = u.Path
 	}
-	return logfile.Open(name, logfile.Options{Rotate: c.EnableLogRotation, Rotation: c.LogRotationJSON})
+	return c.openLogFile(name, logfile.Options{Rotate: c.EnableLogRotation, Rotation: c.LogRotationJSON})
 }
 
 // IsLogFile reports whether a value of --log-outputs or --audit-log names a file, and not a stream.

@@ -36,7 +36,7 @@ func (c *Config) prepare(lg *zap.Logger, t *transport.TLSInfo, auto bool, side s
 	switch {
 	case auto && !t.Empty():
 		lg.Warn("ignoring " + side + " auto TLS since certs given")
-	case auto:
+	case auto && !c.dryRun:
 		hosts := make([]string, len(listen))
 		for i, u := range listen {
 			hosts[i] = u.Host

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/rpc/oracle"
 	"braid/cmd/internal/server/member/admission"
@@ -38,16 +39,12 @@ func (n *Node) openIdentity(ctx context.Context, ports *ports) (s *peering.Start
 	if err := n.discover(ctx); err != nil {
 		return nil, err
 	}
-	s = &peering.Startup{Flags: n.cfg, Patience: n.tuning.refusedFor, Introductions: ports.serveIntroductions}
-	if n.cfg.SingleGroup || n.cfg.Standby.Enabled() || n.restored.IsStandby() {
-		s.Mode = pdpb.SingleGroup
-	}
-	if s.Dial, err = n.dialConfig(); err != nil {
+	dial, err := n.dialConfig()
+	if err != nil {
 		return nil, err
 	}
-	if n.restored != nil {
-		s.Restored, s.Cluster, s.Recovered = &n.restored.Restored, n.restored.Cluster, n.restored.Recovered
-	}
+	s = startupOf(n.cfg, n.restored, dial)
+	s.Patience, s.Introductions = n.tuning.refusedFor, ports.serveIntroductions
 	if n.identity, err = s.Open(ctx); err != nil {
 		return nil, err
 	}
@@ -61,16 +58,34 @@ func (n *Node) openIdentity(ctx context.Context, ports *ports) (s *peering.Start
 	return s, nil
 }
 
-func (n *Node) openPeering(s *peering.Startup) error {
-	replicasFlag := 0
-	if n.cfg.RegionReplicasGiven {
-		replicasFlag = n.cfg.RegionReplicas
+func startupOf(cfg *config.Config, restored *datadir.Restored, dial transport.Config) *peering.Startup {
+	s := &peering.Startup{Flags: cfg, Dial: dial}
+	if cfg.SingleGroup || cfg.Standby.Enabled() || restored.IsStandby() {
+		s.Mode = pdpb.SingleGroup
 	}
-	n.peering = peering.NewAgent(peering.Config{
-		Dir: n.dataDir, Identity: n.identity, Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(), ReplicasFlag: replicasFlag,
-		PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), ListenURLs: peering.ListenURLs(n.cfg.ListenPeerURLs, n.log),
-		Admit: n.cfg.AdmitMembers, Dial: s.Dial, Stop: n.fail, Logger: n.log,
-	})
+	if restored != nil {
+		s.Restored, s.Cluster, s.Recovered = &restored.Restored, restored.Cluster, restored.Recovered
+	}
+	return s
+}
+
+// peeringConfig returns the part of the agent's configuration that comes from the flags.
+func peeringConfig(cfg *config.Config, id datadir.Identity, log *zap.Logger) peering.Config {
+	c := peering.Config{
+		Identity: id, Hold: cfg.HoldClusterVersion, Admit: cfg.AdmitMembers, Logger: log,
+		PeerURLs: urlStrings(cfg.InitialAdvertisePeerURLs), ListenURLs: peering.ListenURLs(cfg.ListenPeerURLs, log),
+	}
+	if cfg.RegionReplicasGiven {
+		c.ReplicasFlag = cfg.RegionReplicas
+	}
+	return c
+}
+
+func (n *Node) openPeering(s *peering.Startup) error {
+	c := peeringConfig(n.cfg, n.identity, n.log)
+	c.Dir, c.Replicas, c.Dial, c.Stop = n.dataDir, n.initialReplicas(), s.Dial, n.fail
+	n.peering = peering.NewAgent(c)
+	n.logNames.Use(n.peering.NameOf)
 	n.lastIndex = n.identity.History.Index
 	n.onClose(func(context.Context) error {
 		n.peering.Close()

@@ -17,26 +17,36 @@ func MemoryPlan(cfg *config.Config) (resources.Plan, error) {
 
 // planResources must precede the creation of any component.
 func (n *Node) planResources() {
+	n.memory = planMemory(n.cfg, n.log)
 	var err error
-	if n.memory, err = MemoryPlan(n.cfg); err != nil {
-		n.log.Warn("failed to read the memory limit; set --memory-budget-bytes", zap.Error(err))
-	}
 	if n.cpus, err = resources.CPUs(); err != nil {
 		n.log.Warn("failed to read the CPU quota", zap.Error(err))
 	}
 	p := n.memory
-	log := n.log.With(zap.Int64("budget-bytes", p.Bytes), zap.String("source", string(p.Source)),
-		zap.Int64("available-bytes", p.Available), zap.Int64("block-cache-bytes", p.BlockCache))
-	log.Info("memory budget", zap.Float64("cpus", n.cpus()))
-	if p.Bytes > p.Available {
-		log.Warn("the memory budget exceeds the available memory; the process may be killed under load")
-	}
-	if p.BlockCache > p.Bytes/4 {
-		log.Warn("the block cache takes over a quarter of the memory budget; raise --memory-budget-bytes")
-	}
+	withPlan(n.log, p).Info("memory budget", zap.Float64("cpus", n.cpus()))
 	n.registry.MustRegister(prometheus.NewGaugeFunc(
 		prometheus.GaugeOpts{Name: "braid_memory_budget_bytes", Help: "Memory that this node sizes itself for."},
 		func() float64 { return float64(p.Bytes) }))
+}
+
+// planMemory is MemoryPlan, and logs what is wrong with the plan.
+func planMemory(cfg *config.Config, log *zap.Logger) resources.Plan {
+	p, err := MemoryPlan(cfg)
+	if err != nil {
+		log.Warn("failed to read the memory limit; set --memory-budget-bytes", zap.Error(err))
+	}
+	if p.Bytes > p.Available {
+		withPlan(log, p).Warn("the memory budget exceeds the available memory; the process may be killed under load")
+	}
+	if p.BlockCache > p.Bytes/4 {
+		withPlan(log, p).Warn("the block cache takes over a quarter of the memory budget; raise --memory-budget-bytes")
+	}
+	return p
+}
+
+func withPlan(log *zap.Logger, p resources.Plan) *zap.Logger {
+	return log.With(zap.Int64("budget-bytes", p.Bytes), zap.String("source", string(p.Source)),
+		zap.Int64("available-bytes", p.Available), zap.Int64("block-cache-bytes", p.BlockCache))
 }
 
 func (n *Node) gatewayMemory() gateway.MemoryLimits {

@@ -31,6 +31,7 @@ import (
 	"braid/cmd/internal/server/diagnose/health"
 	"braid/cmd/internal/server/diagnose/latency"
 	"braid/cmd/internal/server/diagnose/leaderlog"
+	"braid/cmd/internal/server/diagnose/lognames"
 	"braid/cmd/internal/server/diagnose/survey"
 	"braid/cmd/internal/server/diagnose/zones"
 	"braid/cmd/internal/server/fencehold"
@@ -103,6 +104,7 @@ type Node struct {
 	health    *health.Monitor
 	repair    repair.Supervisor
 	leaderLog *leaderlog.Log
+	logNames  lognames.Names
 
 	metrics *metrics
 	pages   pages
@@ -173,9 +175,10 @@ func start(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 
 func startOnce(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 	n := &Node{
-		cfg: cfg, tuning: t, log: cfg.Log(), tasks: task.NewGroup(),
+		cfg: cfg, tuning: t, tasks: task.NewGroup(),
 		registry: survey.NewRegistry(doctor.Series()), fatal: make(chan error, 1), replan: make(chan struct{}, 1),
 	}
+	n.log = n.logNames.Wrap(cfg.Log())
 	n.planResources()
 	if err := n.start(ctx); err != nil {
 		if n.repair.Restarting() && !errors.Is(err, repair.ErrRestart) {

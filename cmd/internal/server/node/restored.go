@@ -13,6 +13,7 @@ import (
 	"braid/cmd/internal/backup/etcddir"
 	"braid/cmd/internal/backup/raise"
 	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
 )
 
@@ -26,13 +27,17 @@ func mayListMembers(dir string) bool {
 }
 
 // openRestored reads what the locked data directory was restored or imported from.
-func (n *Node) openRestored(ctx context.Context) (err error) {
+func (n *Node) openRestored(ctx context.Context) error {
 	if err := prepareStandby(n.cfg); err != nil {
 		return err
 	}
-	if err := n.importEtcd(ctx); err != nil {
+	if err := etcdImport(n.cfg, n.log).Run(ctx); err != nil {
 		return err
 	}
+	return n.readRestored()
+}
+
+func (n *Node) readRestored() (err error) {
 	n.restored, err = datadir.ReadRestored(n.cfg.DataDir)
 	if err != nil {
 		return err
@@ -40,13 +45,12 @@ func (n *Node) openRestored(ctx context.Context) (err error) {
 	return n.checkRestoredShare()
 }
 
-// importEtcd converts the data directory if etcd wrote it.
-func (n *Node) importEtcd(ctx context.Context) error {
-	im := restore.Import{
-		Dir: etcddir.Dir{Data: n.cfg.DataDir, WAL: n.cfg.WALDir}, PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs),
-		ForceNewCluster: n.cfg.ForceNewCluster, Logger: n.log,
+// etcdImport converts the data directory if etcd wrote it.
+func etcdImport(cfg *config.Config, log *zap.Logger) *restore.Import {
+	return &restore.Import{
+		Dir: etcddir.Dir{Data: cfg.DataDir, WAL: cfg.WALDir}, PeerURLs: urlStrings(cfg.InitialAdvertisePeerURLs),
+		ForceNewCluster: cfg.ForceNewCluster, Logger: log,
 	}
-	return im.Run(ctx)
 }
 
 // awaitRaise keeps the founder of a restored single-group cluster from serving the restored revision.

@@ -16,26 +16,32 @@ import (
 	"braid/pd/pdpb"
 )
 
-// prepareStandby makes the empty, locked data directory of a founder that of a standby. It refuses one with other data.
-func prepareStandby(cfg *config.Config) error {
+// foundsStandby reports whether the data directory is the empty one of a standby's founder. It refuses one with other data.
+func foundsStandby(cfg *config.Config) (bool, error) {
 	if !cfg.Standby.Enabled() {
-		return nil
+		return false, nil
 	}
 	restored, err := datadir.ReadRestored(cfg.DataDir)
 	if err != nil || restored.IsStandby() {
-		return err
+		return false, err
 	}
 	id, err := datadir.ReadIdentity(cfg.DataDir)
 	if err == nil && id != nil && id.Mode != pdpb.SingleGroup.String() {
-		return standby.ErrNotNew
+		return false, standby.ErrNotNew
 	}
 	if err != nil || id != nil {
-		return err // the cluster's settings tell whether it is a standby
+		return false, err // the cluster's settings tell whether it is a standby
 	}
 	if _, err := os.Stat(etcddir.Dir{Data: cfg.DataDir}.Database()); err == nil || restored != nil {
-		return standby.ErrNotNew
+		return false, standby.ErrNotNew
 	}
-	if _, err := standby.SourceConfig(&cfg.Standby, nil); err != nil || !cfg.NewCluster() {
+	_, err = standby.SourceConfig(&cfg.Standby, nil)
+	return err == nil && cfg.NewCluster(), err
+}
+
+// prepareStandby makes the empty, locked data directory of a founder that of a standby.
+func prepareStandby(cfg *config.Config) error {
+	if founds, err := foundsStandby(cfg); !founds {
 		return err
 	}
 	settings, err := standby.InitialSettings()

@@ -77,6 +77,36 @@ func choice(words []string) string {
 	return strings.Join(words[:len(words)-1], ", ") + " or " + words[len(words)-1]
 }
 
+func checkFormat(cmd *cobra.Command) error {
+	if f := cmd.Flag("write-out"); f != nil && !slices.Contains(f.Annotations[formatsKey], f.Value.String()) {
+		return fmt.Errorf("--write-out must be %s, not %q", choice(f.Annotations[formatsKey]), f.Value)
+	}
+	return nil
+}
+
+// TakeOutputFlag applies the output flag of a command that takes a node's flags, and returns those. They may have a
+// single dash, so -wal-dir is not -w.
+func TakeOutputFlag(cmd *cobra.Command, args []string) (rest []string, err error) {
+	var own []string
+	for i := 0; i < len(args); i++ {
+		switch name, _, inline := strings.Cut(args[i], "="); {
+		case name == "-ojson" || name == "-wjson":
+			own = append(own, args[i])
+		case name != "-o" && name != "-w" && name != "--write-out":
+			rest = append(rest, args[i])
+		case inline || i+1 == len(args):
+			own = append(own, args[i])
+		default:
+			own = append(own, args[i], args[i+1])
+			i++
+		}
+	}
+	if err := cmd.Flags().Parse(own); err != nil {
+		return nil, err
+	}
+	return rest, checkFormat(cmd)
+}
+
 // Execute runs the command that args name, and returns its output format. Any error before that command starts is a
 // *config.UsageError.
 func Execute(root *cobra.Command, args []string) (format string, err error) {
@@ -85,8 +115,8 @@ func Execute(root *cobra.Command, args []string) (format string, err error) {
 		if err := checkRepeats(cmd, args); err != nil {
 			return err
 		}
-		if f := cmd.Flag("write-out"); f != nil && !slices.Contains(f.Annotations[formatsKey], f.Value.String()) {
-			return fmt.Errorf("--write-out must be %s, not %q", choice(f.Annotations[formatsKey]), f.Value)
+		if err := checkFormat(cmd); err != nil {
+			return err
 		}
 		err := cmp.Or(cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups()) // cobra checks them only after this hook
 		started = err == nil

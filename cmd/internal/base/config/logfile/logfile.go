@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"gopkg.in/natefinch/lumberjack.v2"
+
+	"braid/cmd/internal/base/disk/writable"
 )
 
 const (
@@ -51,6 +53,36 @@ type File struct {
 
 // Open opens the file at once, so that an unusable one fails the start instead of every write.
 func Open(path string, o Options) (*File, error) {
+	f, err := newFile(path, o)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.open(os.O_CREATE); err != nil {
+		return nil, err
+	}
+	if o.Rotate && f.opened.Mode().IsRegular() {
+		_, err := f.rotator.Write(nil) // applies the retention to old files
+		if err := errors.Join(err, f.rotator.Close()); err != nil {
+			return nil, errors.Join(err, f.file.Close())
+		}
+	}
+	return f, nil
+}
+
+// Check returns the error that Open would, and changes nothing.
+func Check(path string, o Options) error {
+	f, err := newFile(path, o)
+	if err != nil {
+		return err
+	}
+	err = writable.File(f.path)
+	if o.Rotate && errors.Is(err, fs.ErrNotExist) { // open creates the directory
+		return writable.Dir(filepath.Dir(f.path))
+	}
+	return err
+}
+
+func newFile(path string, o Options) (*File, error) {
 	if strings.HasSuffix(path, "/") { // Abs would drop the slash
 		return nil, fmt.Errorf("%s is a directory; name a file in it", path)
 	}
@@ -68,15 +100,6 @@ func Open(path string, o Options) (*File, error) {
 			return nil, errors.New("invalid log rotation config: maxsize must not be negative")
 		}
 		f.rotator.Filename, f.sizeMax = path, int64(cmp.Or(f.rotator.MaxSize, defaultMaxSize))<<20
-	}
-	if err := f.open(os.O_CREATE); err != nil {
-		return nil, err
-	}
-	if o.Rotate && f.opened.Mode().IsRegular() {
-		_, err := f.rotator.Write(nil) // applies the retention to old files
-		if err := errors.Join(err, f.rotator.Close()); err != nil {
-			return nil, errors.Join(err, f.file.Close())
-		}
 	}
 	return f, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/base/disk/writable"
 	"braid/raftstore/wal"
 )
 
@@ -20,41 +21,67 @@ const walFolderPrefix = "braid-wal-"
 // LocateWAL checks that an existing WAL is in walDir, and updates the link if its folder was moved there. An empty
 // walDir leaves the WAL wherever it is.
 func LocateWAL(dir, walDir string) error {
+	moved, err := findMovedWAL(dir, walDir)
+	if moved == "" {
+		return err
+	}
+	return linkWAL(dir, moved)
+}
+
+// CheckWAL returns what LocateWAL or CreateWAL would refuse, and whether LocateWAL would update the link. It changes nothing.
+func CheckWAL(dir, walDir string) (moved bool, err error) {
+	if !needsWAL(dir, walDir) {
+		folder, err := findMovedWAL(dir, walDir)
+		return folder != "", err
+	}
+	if err := writable.Dir(walDir); err != nil {
+		return false, fmt.Errorf("--wal-dir: %w", err)
+	}
+	return false, nil
+}
+
+// findMovedWAL returns the WAL's folder in walDir if the link does not lead there yet.
+func findMovedWAL(dir, walDir string) (string, error) {
 	link := filepath.Join(dir, WALDir)
 	info, err := os.Lstat(link)
 	if walDir == "" || inEtcdFolder(dir, walDir) || errors.Is(err, fs.ErrNotExist) || sameFile(link, walDir) {
-		return nil
+		return "", nil
 	} else if err != nil {
-		return err
+		return "", err
 	}
 	if walDir, err = filepath.Abs(walDir); err != nil {
-		return err
+		return "", err
 	}
 	if info.Mode()&fs.ModeSymlink == 0 {
-		return fmt.Errorf("the WAL is in %s, not in --wal-dir: remove the flag, or move that folder into %s and put a symbolic link to it in its place", link, walDir)
+		return "", fmt.Errorf("the WAL is in %s, not in --wal-dir: remove the flag, or move that folder into %s and put a symbolic link to it in its place", link, walDir)
 	}
 	current, err := os.Readlink(link)
 	if err != nil {
-		return err
+		return "", err
 	}
 	wanted := filepath.Join(walDir, filepath.Base(current))
 	if sameFile(link, wanted) {
-		return nil
+		return "", nil
 	}
 	if _, err := os.Stat(link); !errors.Is(err, fs.ErrNotExist) { // a copy in walDir might be stale
-		return errors.Join(fmt.Errorf("the WAL is in %s, not in --wal-dir: correct the flag, or move that folder into %s", current, walDir), err)
+		return "", errors.Join(fmt.Errorf("the WAL is in %s, not in --wal-dir: correct the flag, or move that folder into %s", current, walDir), err)
 	}
 	if _, err := os.Stat(wanted); err != nil {
-		return fmt.Errorf("failed to find the WAL in --wal-dir: %w; mount its disk, or replace the member if the disk is lost", err)
+		return "", fmt.Errorf("failed to find the WAL in --wal-dir: %w; mount its disk, or replace the member if the disk is lost", err)
 	}
-	return linkWAL(dir, wanted)
+	return wanted, nil
+}
+
+func needsWAL(dir, walDir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, WALDir))
+	return walDir != "" && !inEtcdFolder(dir, walDir) && errors.Is(err, fs.ErrNotExist) // opening the WAL reports any other error
 }
 
 // CreateWAL creates the folder in walDir for a data directory that has no WAL yet.
 func CreateWAL(dir, walDir string, log *zap.Logger) error {
 	link := filepath.Join(dir, WALDir)
-	if _, err := os.Lstat(link); walDir == "" || inEtcdFolder(dir, walDir) || !errors.Is(err, fs.ErrNotExist) {
-		return nil // opening the WAL reports any other error
+	if !needsWAL(dir, walDir) {
+		return nil
 	}
 	walDir, err := filepath.Abs(walDir)
 	if err != nil {

@@ -33,6 +33,8 @@ type Startup struct {
 	Cluster *datadir.InitialCluster
 	// Recovered is set if an offline recovery made the data directory.
 	Recovered bool
+	// WALMoved is for Check: the WAL exists, but the link to it has yet to be updated.
+	WALMoved bool
 	// Dial holds the settings for connecting to peers.
 	Dial transport.Config
 	// Introductions serves only introductions at the peer URLs, until stop is called.
@@ -44,24 +46,13 @@ type Startup struct {
 // Open returns the identity of the locked data directory, and counts the start. The cluster flags count only if
 // the directory has no identity yet (N4). The identity has promised LevelMin, so the caller may write all its formats.
 func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
-	dir := s.Flags.DataDir
-	stored, err := datadir.ReadIdentity(dir)
-	if err != nil {
-		return datadir.Identity{}, err
-	}
+	stored, complete, err := s.inspect(ctx)
 	var id datadir.Identity
-	switch unused := datadir.CheckUnused(dir); {
-	case stored == nil && unused != nil:
-		return id, unused
-	case stored == nil && s.Restored != nil && !datadir.HasState(dir):
-		return id, fmt.Errorf("data directory %s was restored, but its %s folder is gone: bring it back, or move the directory aside and restore again or replace the member", dir, datadir.StateDir)
-	case stored == nil:
-		id, err = s.create(ctx, datadir.Identity{})
-	case stored.Joining && unused == nil && (s.bootstrapping(stored) || stored.Claim != 0):
-		id, err = s.create(ctx, *stored) // the first start failed before there was a log to vote in
-	default:
-		s.logIgnoredJoin(stored)
-		id, err = *stored, s.check(ctx, stored)
+	if stored != nil {
+		id = *stored
+	}
+	if err == nil && !complete {
+		id, err = s.create(ctx, id)
 	}
 	if err != nil {
 		return id, err
@@ -82,13 +73,49 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 		}
 	}
 	id.Format, id.Release = max(id.Format, pdpb.LevelMin), version.Release
-	if id.Converted() && s.Flags.SingleGroup {
-		s.Flags.Log().Warn("ignoring --single-group: the cluster was converted to multi-group mode; remove the flag")
-	}
+	s.logIgnoredMode(&id)
 	id.Forced = s.Flags.ForceNewCluster
 	id.CountStart(rand.Uint64())
 	id.History = id.History.Start(time.Now())
-	return id, datadir.WriteIdentity(dir, id)
+	return id, datadir.WriteIdentity(s.Flags.DataDir, id)
+}
+
+// inspect compares the flags with the data directory, and changes nothing. Unless the stored identity is complete, the
+// start has to create one.
+func (s *Startup) inspect(ctx context.Context) (stored *datadir.Identity, complete bool, err error) {
+	dir := s.Flags.DataDir
+	stored, err = datadir.ReadIdentity(dir)
+	if err != nil {
+		return nil, false, err
+	}
+	switch unused := datadir.CheckUnused(dir); {
+	case stored == nil && unused != nil:
+		return nil, false, unused
+	case stored == nil && s.Restored != nil && !datadir.HasState(dir):
+		return nil, false, fmt.Errorf("data directory %s was restored, but its %s folder is gone: bring it back, or move the directory aside and restore again or replace the member", dir, datadir.StateDir)
+	case stored == nil:
+		return nil, false, nil
+	case stored.Joining && unused == nil && (s.bootstrapping(stored) || stored.Claim != 0):
+		return stored, false, nil // the first start failed before there was a log to vote in
+	}
+	s.logIgnoredJoin(stored)
+	return stored, true, s.check(ctx, stored)
+}
+
+func (s *Startup) logIgnoredMode(id *datadir.Identity) {
+	if id.Converted() && s.Flags.SingleGroup {
+		s.Flags.Log().Warn("ignoring --single-group: the cluster was converted to multi-group mode; remove the flag")
+	}
+}
+
+// checkRestoredFor refuses a directory that was restored for another founder.
+func (s *Startup) checkRestoredFor() error {
+	for _, m := range s.Cluster.Founders {
+		if m.Name == s.Flags.Name && m.ID != s.Cluster.Self {
+			return fmt.Errorf("data directory %s was restored for member %s, not for %s: restore it with this member's --name", s.Flags.DataDir, s.Cluster.Self, m.Name)
+		}
+	}
+	return nil
 }
 
 // bootstrapping reports whether the flags made an identity, and its cluster may not exist yet. Release 0.2 marks a
@@ -111,10 +138,8 @@ func (s *Startup) listed() []pdpb.Store {
 func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadir.Identity, error) {
 	f := s.Flags
 	if c := s.Cluster; c != nil {
-		for _, m := range c.Founders {
-			if m.Name == f.Name && m.ID != c.Self {
-				return previous, fmt.Errorf("data directory %s was restored for member %s, not for %s: restore it with this member's --name", f.DataDir, c.Self, f.Name)
-			}
+		if err := s.checkRestoredFor(); err != nil {
+			return previous, err
 		}
 		return s.founder(*c, previous), nil
 	}
@@ -177,6 +202,9 @@ func (s *Startup) checkLogExists(id *datadir.Identity) error {
 	registered := slices.ContainsFunc(admission.Members(id), func(m pdpb.Member) bool { return m.ID == id.StoreID && len(m.ClientURLs) > 0 })
 	if id.Joining || id.Claim != 0 && !registered {
 		return nil // the first start may have ended before it created the log
+	}
+	if s.WALMoved {
+		return nil
 	}
 	dir := filepath.Join(s.Flags.DataDir, datadir.WALDir)
 	switch _, err := os.ReadDir(dir); {

@@ -31,8 +31,8 @@ const dialBackURLsMax = 16
 // selfJoin adds this node to the cluster of --join, and obtains its identity. A directory that has begun to claim an id
 // goes on with that one, and needs neither the endpoints nor the credentials.
 func (s *Startup) selfJoin(ctx context.Context, previous datadir.Identity) (datadir.Identity, error) {
-	if s.Restored != nil {
-		return previous, fmt.Errorf("data directory %s holds restored data, which founds a new cluster: remove --join, or name an empty --data-dir", s.Flags.DataDir)
+	if err := s.checkNotRestored(); err != nil {
+		return previous, err
 	}
 	applicant := s.applicant(previous.Claim)
 	if previous.Claim != 0 {
@@ -55,6 +55,13 @@ func (s *Startup) selfJoin(ctx context.Context, previous datadir.Identity) (data
 	}
 	applicant.ClusterID, applicant.Member = place.Cluster.ID, place.Member
 	return s.join(ctx, applicant, place.Cluster.PeerURLs)
+}
+
+func (s *Startup) checkNotRestored() error {
+	if s.Restored != nil {
+		return fmt.Errorf("data directory %s holds restored data, which founds a new cluster: remove --join, or name an empty --data-dir", s.Flags.DataDir)
+	}
+	return nil
 }
 
 func (s *Startup) ownURLs() []string {
