@@ -11,37 +11,30 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"sync/atomic"
-	"unicode/utf8"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/cmd/internal/base/keyset"
 	"braid/cmd/internal/server/limit/limitpb"
 	"braid/gateway"
 )
 
 // prefixMax bounds the bytes of a pattern and of what it matches. star ends a pattern that applies to each child.
-const prefixMax, limitsMax, weightMax, star = 512, 4096, 100, "*/"
+const prefixMax, limitsMax, weightMax, star = keyset.PatternBytesMax, 4096, 100, "*/"
 
 // base returns a pattern without its star.
 func base(pattern string) string { return strings.TrimSuffix(pattern, star) }
 
 func checkPattern(p string) error {
 	switch b := base(p); {
-	case !strings.HasSuffix(p, "/"):
-		return errors.New("a pattern must end with a slash")
-	case strings.Contains(b, "*") || b != "" && !strings.HasSuffix(b, "/"):
+	case strings.HasSuffix(p, "/") && (strings.Contains(b, "*") || b != "" && !strings.HasSuffix(b, "/")):
 		return errors.New("a * must be the whole last segment of a pattern, as in /registry/*/")
-	case strings.Contains(p, `\`):
-		return errors.New("a pattern has no escapes, and must not contain a backslash")
-	case len(p) > prefixMax || !utf8.ValidString(p) || strings.ContainsFunc(p, func(r rune) bool { return !strconv.IsPrint(r) }):
-		return fmt.Errorf("a pattern must be printable text of at most %d bytes", prefixMax)
 	case strings.HasPrefix(p, gateway.LimitsPrefix):
 		return errors.New("the limits themselves cannot be limited")
 	}
-	return nil
+	return keyset.CheckPattern(p)
 }
 
 func parseValues(data []byte) (*limitpb.Values, error) {
