@@ -23,6 +23,7 @@ import (
 	"braid/cmd/internal/backup/toetcd"
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/base/failure"
 	"braid/cmd/internal/server/diagnose/doctor"
 	"braid/cmd/internal/server/diagnose/usageview"
 	"braid/cmd/internal/tools/cli"
@@ -36,11 +37,11 @@ func restoreCommand() *cobra.Command {
 	var markCompacted bool
 	var d destinationFlags
 	var point pointFlags
-	var prefix rewind.Options
+	var online rewind.Options
 	var snapshot toetcd.Options
 	var client clientFlags
 	member := memberFlags()
-	c := &cobra.Command{Use: "restore FILE|DEST", Short: "make a data directory from a snapshot file, a backup, or a point in a continuous backup; or an etcd snapshot; or restore one prefix", Args: exactArgs(1),
+	c := &cobra.Command{Use: "restore FILE|DEST", Short: "make a data directory from a snapshot file, a backup, or a point in a continuous backup; or an etcd snapshot; or restore some keys in a running cluster", Args: exactArgs(1),
 		Long: `Make a data directory from a file written by "etcdctl snapshot save", of etcd or Braid, or from a directory
 or s3://BUCKET/PREFIX written by "braid backup".
 
@@ -57,7 +58,8 @@ From the repository of a continuous backup, it restores the newest state, or tha
 Clients may have seen later writes. So the cluster raises its revision at its first start and compacts there, and
 the restored leases run out without renewals. For a migration that loses no write, pass --keep-revision.
 
-With --prefix, it makes no directory. It returns the keys with that prefix to the target, in a running cluster.
+With --prefix, or with --match and --key, it makes no directory. It returns those keys to the target in a running
+cluster, and deletes newer ones. With --only-missing, it only creates those that no longer exist, so their clients may run.
 
 With --etcd-snapshot, it writes a backup or a target as a snapshot file for etcd 3.5 to 3.7, with the same revision, all leases and
 users, and no history. It needs no cluster, and free space for twice the file. --include-prefix and --exclude-prefix
@@ -72,34 +74,35 @@ divide the keys among several files.`,
 			dir = cmp.Or(dir, member.Lookup("name").Value.String()+".braid")
 			err := applyMemberFlags(member, dir, &o)
 			if err == nil {
-				err = cmp.Or(snapshot.Parse(cmd.Flags(), usageview.ParsePrefix), prefix.Check(cmd), point.parse(&o))
+				err = cmp.Or(snapshot.Parse(cmd.Flags(), usageview.ParsePrefix), online.Parse(cmd, usageview.ParsePrefix), point.parse(&o))
 			}
-			if err == nil && prefix.Prefix != "" {
-				parsed, invalid := usageview.ParsePrefix(prefix.Prefix)
-				prefix.Prefix = string(parsed)
-				err = cmp.Or(invalid, client.environment(cmd.PersistentFlags()), client.identify(cmd))
+			if err == nil && online.Online() {
+				err = cmp.Or(client.environment(cmd.PersistentFlags()), client.identify(cmd))
 			}
 			if err != nil {
 				return &config.UsageError{Msg: config.OneLine(err)}
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+			defer stop()
+			if online.Undo {
+				return point.restoreOnline(ctx, cmd, &client, args[0], nil, online)
 			}
 			source, err := d.open(args[0])
 			if err != nil {
 				return err
 			}
-			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
-			defer stop()
 			repo, err := openRepository(ctx, source)
 			switch {
 			case err != nil:
 				return explainRestore(err, args[0], dir)
 			case repo == nil && point.given() != "":
-				return fmt.Errorf(`--%s needs a repository of "braid backup --continuous", and there is none at %s`, point.given(), args[0])
+				return failure.NotFound.Errorf(`--%s needs a repository of "braid backup --continuous", and there is none at %s`, point.given(), args[0])
 			case point.list:
 				return printPoints(cmd.OutOrStdout(), point.output, repo.Catalog)
 			case snapshot.File != "":
 				return point.restoreSnapshot(ctx, cmd, source, repo, &snapshot, o)
-			case prefix.Prefix != "":
-				return point.restorePrefix(ctx, cmd, &client, repo, prefix)
+			case online.Online():
+				return point.restoreOnline(ctx, cmd, &client, args[0], repo, online)
 			}
 			printResult := reserveStdout[restoreJSON](cmd, point.output)
 			var finish func()
@@ -145,10 +148,10 @@ divide the keys among several files.`,
 	d.register(c)
 	point.register(c, &o)
 	client.register(c)
-	prefix.Register(c)
+	online.Register(c)
 	snapshot.Register(f)
 	cli.RefuseRepeats(f, "etcd-snapshot", "write each file with a command of its own")
-	cli.RefuseRepeats(f, "prefix", "restore each prefix with a command of its own")
+	cli.RefuseRepeats(f, "prefix", "select several prefixes with --match")
 	return c
 }
 
@@ -189,9 +192,9 @@ func explainRestore(err error, source, dir string) error {
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("restore cancelled: %w", err)
 	case errors.Is(err, repository.ErrAmbiguous):
-		return fmt.Errorf("%w; choose with --timeline or --to-position", err)
+		return failure.Invalid.Errorf("%w; choose with --timeline or --to-position", err)
 	case errors.Is(err, repository.ErrNoPoint):
-		return fmt.Errorf("%w (--list shows what can be restored)", err)
+		return failure.NotFound.Errorf("%w (--list shows what can be restored)", err)
 	case errors.Is(err, restore.ErrUnknownUsers):
 		return fmt.Errorf("%w; let the backup read them, name an earlier target, or pass --accept-unknown-users and check the users before clients can connect", err)
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):

@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
@@ -138,8 +136,8 @@ func (f *pointFlags) restore(ctx context.Context, out io.Writer, r *repository.R
 	return res, err
 }
 
-// restorePrefix restores the target's keys under a prefix in a running cluster.
-func (f *pointFlags) restorePrefix(ctx context.Context, cmd *cobra.Command, client *clientFlags, r *repository.Reader, o rewind.Options) error {
+// restoreOnline changes a running cluster, by a repository or an undo file.
+func (f *pointFlags) restoreOnline(ctx context.Context, cmd *cobra.Command, client *clientFlags, source string, r *repository.Reader, o rewind.Options) error {
 	cluster, err := client.openSource()
 	if err != nil {
 		return err
@@ -149,7 +147,12 @@ func (f *pointFlags) restorePrefix(ctx context.Context, cmd *cobra.Command, clie
 	o.Target, o.Out, o.Log, o.Progress = f.target, cmd.OutOrStdout(), cmd.ErrOrStderr(), showProgress
 	o.Confirm = func() bool { return readsYes(ctx, cmd.InOrStdin()) }
 	o.ListQuotas = listQuotas
-	res, err := rewind.Run(ctx, r, cluster, o)
+	var res rewind.Result
+	if o.Undo {
+		res, err = rewind.Undo(ctx, source, cluster, o)
+	} else {
+		res, err = rewind.Run(ctx, r, cluster, o)
+	}
 	if err != nil {
 		return fmt.Errorf("%w%s", explainRestore(err, "", os.TempDir()), loginHint(err))
 	}
@@ -173,76 +176,9 @@ type restoredPoint struct {
 	Flags []string `json:"flags"`
 }
 
-// restoreRange is an unbroken range of restore points.
-type restoreRange struct {
-	Timeline     int           `json:"timeline"`
-	ClusterID    string        `json:"clusterID"`
-	FromRevision mvcc.Revision `json:"fromRevision"`
-	ToRevision   mvcc.Revision `json:"toRevision"`
-	FromTime     time.Time     `json:"fromTime"`
-	ToTime       time.Time     `json:"toTime"`
-	// AfterHole says that revisions are missing between the timeline's previous range and this one.
-	AfterHole bool         `json:"afterHole"`
-	Fulls     []listedFull `json:"fullBackups"`
-}
-
-type listedFull struct {
-	Revision mvcc.Revision `json:"revision"`
-	Time     time.Time     `json:"time"`
-	Keys     int64         `json:"keys"`
-	Bytes    int64         `json:"bytes"`
-}
-
 func printPoints(out io.Writer, format string, c *repository.Catalog) error {
-	ranges := []restoreRange{}
-	for _, l := range c.Restorable() {
-		// Rounded inwards, so that the printed times are valid targets.
-		from, to := l.Fulls[0].Time.Add(time.Millisecond-1).Truncate(time.Millisecond), l.Through().Truncate(time.Millisecond)
-		if from.After(to) {
-			from = to
-		}
-		r := restoreRange{Timeline: l.Timeline, ClusterID: fmt.Sprintf("%x", l.Cluster), FromRevision: l.Fulls[0].Revision, ToRevision: l.Tip.Cursor.Revision,
-			FromTime: from.UTC(), ToTime: to.UTC(), AfterHole: len(ranges) > 0 && ranges[len(ranges)-1].Timeline == l.Timeline}
-		for _, f := range l.Fulls {
-			r.Fulls = append(r.Fulls, listedFull{f.Revision, f.Time.UTC(), f.Keys, f.Bytes})
-		}
-		ranges = append(ranges, r)
-	}
-	pending := c.Last() == nil || len(c.Last().Fulls) == 0
-	usersUnknown := !pending && c.Last().Tip.Users.Outdated
 	if format == "json" {
-		return printJSON(out, struct {
-			Ranges       []restoreRange `json:"ranges"`
-			Pending      bool           `json:"awaitsFullBackup"`
-			Encrypted    bool           `json:"encrypted"`
-			UsersUnknown bool           `json:"usersUnknown"`
-		}{ranges, pending, len(c.Recipients) > 0, usersUnknown})
+		return printJSON(out, c.List())
 	}
-	var rows, fulls [][]string
-	for i, r := range ranges {
-		timeline := strconv.Itoa(r.Timeline)
-		if r.AfterHole {
-			rows = append(rows, []string{timeline, "(hole)", "", repository.FormatTime(ranges[i-1].ToTime), repository.FormatTime(r.FromTime)})
-		}
-		rows = append(rows, []string{timeline, fmt.Sprintf("%d-%d", r.FromRevision, r.ToRevision), r.ClusterID, repository.FormatTime(r.FromTime), repository.FormatTime(r.ToTime)})
-		for _, f := range r.Fulls {
-			fulls = append(fulls, []string{timeline, fmt.Sprint(f.Revision), repository.FormatTime(f.Time), fmt.Sprint(f.Keys), humanize.IBytes(uint64(f.Bytes))})
-		}
-	}
-	var text strings.Builder
-	if len(ranges) > 0 {
-		err := table(&text, "TIMELINE REVISIONS CLUSTER FROM TO", rows)
-		text.WriteString("\nFull backups:\n")
-		if err := errors.Join(err, table(&text, "TIMELINE REVISION COMPLETED KEYS SIZE", fulls)); err != nil {
-			return err
-		}
-	}
-	if pending {
-		text.WriteString("The newest revisions cannot be restored until a full backup is complete.\n")
-	}
-	if usersUnknown {
-		text.WriteString("The users of the newest revisions are unknown: the source changed them or denied the backup, which has not read them since.\n")
-	}
-	_, err := io.WriteString(out, text.String())
-	return err
+	return c.List().Print(out, table)
 }

@@ -68,6 +68,7 @@ var examples = []string{
 	"+ limit list",
 	"limit remove /a/*/",
 	"+ usage",
+	"+ history --match=__braid/limits/",
 	"+ recover --lost= --dry-run",
 	"+ standby status --endpoints=$STANDBY",
 	"+ standby abort --endpoints=$STANDBY",

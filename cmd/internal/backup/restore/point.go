@@ -10,6 +10,7 @@ import (
 
 	"braid/cmd/internal/backup"
 	"braid/cmd/internal/backup/repository"
+	"braid/cmd/internal/base/keyset"
 	"braid/gateway/auth"
 	"braid/internal/export"
 	"braid/internal/extsort"
@@ -58,15 +59,15 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 	})
 }
 
-// ReadSpan sorts a point's keys within a span into keys, and returns the TTLs of their leases. A TTL of 0 is unknown.
-func ReadSpan(ctx context.Context, r *repository.Reader, p repository.Point, span mvcc.Span, keys *extsort.Sorter, progress func(done, total int64)) (ttls map[int64]int64, err error) {
+// ReadKeys sorts a point's selected keys into keys, and returns the TTLs of their leases. A TTL of 0 is unknown.
+func ReadKeys(ctx context.Context, r *repository.Reader, p repository.Point, selected keyset.Set, keys *extsort.Sorter, progress func(done, total int64)) (ttls map[int64]int64, err error) {
 	b, err := r.OpenFull(ctx, p.Full)
 	if err != nil {
 		return nil, err
 	}
 	m := newMerger(ctx, b, p, keys.Dir, Options{Progress: progress}, &Result{})
 	defer func() { err = errors.Join(err, m.close()) }()
-	m.span = span
+	m.selects, m.wants = selected.Contains, selected.Overlaps
 	if err := m.readLog(r.Changes(ctx, p, false)); err != nil {
 		return nil, err
 	}
@@ -75,7 +76,7 @@ func ReadSpan(ctx context.Context, r *repository.Reader, p repository.Point, spa
 	return to.ttls, err
 }
 
-// spanReceiver collects the result of ReadSpan.
+// spanReceiver collects the result of ReadKeys.
 type spanReceiver struct {
 	ctx  context.Context
 	keys *extsort.Sorter
@@ -132,7 +133,7 @@ type merger struct {
 	res         *Result
 	full        *backup.Reader
 	done, total int64
-	span        mvcc.Span            // limits the keys
+	selects     func(key []byte) bool
 	wants       func(mvcc.Span) bool // if set, selects the files of the backup that are read
 
 	changes extsort.Sorter
@@ -151,6 +152,7 @@ type merger struct {
 func newMerger(ctx context.Context, full *backup.Reader, p repository.Point, scratch string, o Options, res *Result) *merger {
 	return &merger{
 		ctx: ctx, o: o, res: res, full: full, total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
+		selects: func([]byte) bool { return true },
 		changes: extsort.Sorter{Dir: scratch, LastOnly: !o.KeepRevision},
 		leases:  leaseSorter{records: extsort.Sorter{Dir: scratch}},
 	}
@@ -187,7 +189,7 @@ func (m *merger) readLog(log iter.Seq2[*repository.Record, error]) error {
 			m.settled = r.Position
 			m.step()
 		case repository.KindVersion:
-			if m.span.Contains(r.Version.Key) {
+			if m.selects(r.Version.Key) {
 				err = m.changes.AddVersion(m.ctx, &r.Version)
 			}
 		case repository.KindAllLeases:
@@ -247,7 +249,7 @@ func (m *merger) sendKeys(to export.Receiver) error {
 			}
 			// The log's copy of the backup's own revision has the source's order (J6).
 			changed := more && bytes.Equal(change.Key, v.Key)
-			if changed && (!m.o.KeepRevision || v.Mod == change.Mod) || !m.span.Contains(v.Key) {
+			if changed && (!m.o.KeepRevision || v.Mod == change.Mod) || !m.selects(v.Key) {
 				return nil
 			}
 			return m.put(v, to)
@@ -263,7 +265,7 @@ func (m *merger) sendKeys(to export.Receiver) error {
 
 // readRange visits the keys of one of the backup's ranges, unless none is needed.
 func (m *merger) readRange(i int, visit func(*mvcc.Version) error) error {
-	if span := m.full.Span(i).Intersect(m.span); span.Empty() || m.wants != nil && !m.wants(span) {
+	if span := m.full.Span(i); span.Empty() || m.wants != nil && !m.wants(span) {
 		m.total -= m.full.Ranges[i].Records
 		return nil
 	}

@@ -1,7 +1,6 @@
 package rewind
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -25,8 +24,9 @@ const witnessesMax = 32
 
 // leases chooses the leases of restored keys (J15). Clients may choose ids, so an id of the target may be another's now.
 type leases struct {
-	scope *scope
-	point repository.Point
+	// selects reports whether a key is one that the restore may change.
+	selects func(key []byte) bool
+	point   repository.Point
 	// sameHistory says that the cluster's revisions continue the point's.
 	sameHistory bool
 	authEnabled bool
@@ -42,7 +42,7 @@ type leases struct {
 // leaseUse describes an existing lease.
 type leaseUse struct {
 	ttl             int64
-	inside, outside bool // it has keys under the prefix, and elsewhere
+	inside, outside bool // it has selected keys, and others
 	predatesTarget  bool
 }
 
@@ -99,9 +99,8 @@ func (l *leases) inspect(ctx context.Context, conn *grpc.ClientConn, id int64) (
 	if err != nil {
 		return use, err
 	}
-	isInside := func(key []byte) bool { return bytes.HasPrefix(key, []byte(l.scope.prefix)) && !l.scope.excludes(key) }
-	use.ttl, use.inside = max(lease.GrantedTTL, 0), slices.ContainsFunc(lease.Keys, isInside)
-	others := slices.DeleteFunc(lease.Keys, isInside)
+	use.ttl, use.inside = max(lease.GrantedTTL, 0), slices.ContainsFunc(lease.Keys, l.selects)
+	others := slices.DeleteFunc(lease.Keys, l.selects)
 	use.outside = len(others) > 0
 	if use.inside || !l.sameHistory {
 		return use, nil

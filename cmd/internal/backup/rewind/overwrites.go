@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"braid/cmd/internal/base/keyset"
 	"braid/mvcc"
 )
 
@@ -33,7 +34,7 @@ func (o *overwrites) report(key []byte, target mvcc.Revision) {
 	fmt.Fprintf(o.out, "warning: %q changed after the plan, and is overwritten; --to-revision %d has that change\n", key, target)
 	o.count++
 	if len(o.listed) < overwritesListedMax {
-		o.listed = append(o.listed, Overwrite{escape(key), target})
+		o.listed = append(o.listed, Overwrite{keyset.Escape(key), target})
 	}
 }
 

@@ -28,16 +28,23 @@ const (
 type job struct {
 	Options
 	cluster *changes.Source
-	end     []byte // of the prefix's range
 	target  extsort.Sorter
-	keys    int64 // in target, once a pass has counted them
-	opsMax  int   // falls if the cluster refuses a transaction's size
+	keys    int64     // in target, once a pass has counted them
+	opsMax  int       // falls if the cluster refuses a transaction's size
+	stuck   time.Time // when the first attempt failed since the last progress
 
 	scope      scope
 	leases     leases
+	survivors  survivors
 	confirmed  *plan // nil until the first write
 	overwrites overwrites
 }
+
+// replaces reports whether the selected keys become equal to the target's.
+func (j *job) replaces() bool { return !j.OnlyMissing && !j.Undo }
+
+// fits reports whether a batch of some changes may take another, which brings it to a size.
+func (j *job) fits(changes, size int) bool { return changes < j.opsMax && size <= batchBytesMax }
 
 // apply writes the differences, first those that free space (J14).
 func (j *job) apply(ctx context.Context) error {
@@ -64,7 +71,7 @@ func (j *job) verify(ctx context.Context) (expired int64, _ error) {
 		}
 		for _, c := range batch {
 			if c.verb != verbCreate || c.lease == 0 || ttls[j.leases.actual(c.lease)] != 0 {
-				return status.Errorf(codes.FailedPrecondition, "the key %s changed during the restore: stop the prefix's clients", mvcc.QuoteKey(c.key))
+				return status.Errorf(codes.FailedPrecondition, "the key %s changed during the restore: stop its clients", mvcc.QuoteKey(c.key))
 			}
 		}
 		expired += int64(len(batch))
@@ -99,15 +106,13 @@ func (j *job) transfer(ctx context.Context, attempt func(context.Context, *grpc.
 	})
 }
 
-// pass hands on the selected changes in batches. After a failure it reads again from the first key that was not handled,
-// until it has been stuck there for patience.
+// pass hands on the selected changes in batches. After a failure it reads again from the first key that was not handled.
 func (j *job) pass(ctx context.Context, step string, selects func(change) bool, handle func(context.Context, *grpc.ClientConn, []change) error) error {
 	report, finish := j.Progress(j.Log, step)
 	defer finish()
-	from := []byte(j.Prefix)
-	var stuck time.Time
-	handled := func(key []byte) { from, stuck = mvcc.Key(key).End, time.Time{} }
-	attempt := func(ctx context.Context, conn *grpc.ClientConn) error {
+	var from []byte
+	handled := func(key []byte) { from, j.stuck = mvcc.Key(key).End, time.Time{} }
+	return j.persist(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 		var batch []change
 		var size int
 		flush := func() error {
@@ -128,29 +133,33 @@ func (j *job) pass(ctx context.Context, step string, selects func(change) bool, 
 				}
 				return nil
 			}
-			n := 2*len(c.key) + len(c.value)
-			if len(batch) >= j.opsMax || size+n > batchBytesMax {
+			if !j.fits(len(batch), size+c.bytes()) {
 				if err := flush(); err != nil {
 					return err
 				}
 			}
-			batch, size = append(batch, c), size+n
+			batch, size = append(batch, c), size+c.bytes()
 			return nil
 		})
 		if err != nil {
 			return err
 		}
 		return flush()
-	}
+	})
+}
+
+// persist repeats an attempt until it has been stuck for patience.
+func (j *job) persist(ctx context.Context, attempt func(context.Context, *grpc.ClientConn) error) error {
+	j.stuck = time.Time{}
 	for {
 		err := j.transfer(ctx, attempt)
 		switch {
 		case err == nil || ctx.Err() != nil || isFinal(err):
 			return err
-		case stuck.IsZero():
-			stuck = time.Now()
+		case j.stuck.IsZero():
+			j.stuck = time.Now()
 			fmt.Fprintf(j.Log, "retrying for up to %v: %v\n", patience, err)
-		case time.Since(stuck) > patience:
+		case time.Since(j.stuck) > patience:
 			return err
 		}
 		if err := task.Sleep(ctx, patience/100); err != nil {

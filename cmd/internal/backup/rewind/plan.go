@@ -4,16 +4,18 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
-	"strconv"
+	"os"
+	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"braid/cmd/internal/base/keyset"
 	"braid/internal/extsort"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -44,15 +46,10 @@ func (n Counts) describe() string {
 	return fmt.Sprintf("%d to create, %d to update, %d to delete", n.Create, n.Update, n.Delete)
 }
 
-// Child is a directory that ends at the first slash after the prefix, or a key without one. Its name has Go's escapes.
+// Child is a directory or a key, as childOf chooses it. Its name has Go's escapes.
 type Child struct {
 	Name string `json:"name"`
 	Counts
-}
-
-func escape(key []byte) string {
-	quoted := strconv.Quote(string(key))
-	return quoted[1 : len(quoted)-1]
 }
 
 // plan is what the operator confirms.
@@ -66,7 +63,19 @@ type plan struct {
 	changes extsort.Sorter
 	// leases get new keys.
 	leases map[int64]bool
+	// ordered has the changes of --only-missing and --undo, and skipped counts those that they leave out.
+	ordered extsort.Sorter
+	skipped int64
+	// unmatched has the patterns and names that select no key.
+	unmatched keyset.Set
 }
+
+func newPlan() *plan {
+	// A batch that is tried again adds its keys twice.
+	return &plan{changes: extsort.Sorter{Dir: os.TempDir(), LastOnly: true}, ordered: extsort.Sorter{Dir: os.TempDir(), LastOnly: true}, leases: map[int64]bool{}}
+}
+
+func (p *plan) close() error { return errors.Join(p.changes.Close(), p.ordered.Close()) }
 
 // plannedChange is what later steps need to know of a change.
 type plannedChange struct {
@@ -99,18 +108,34 @@ func decodePlannedChange(data []byte) plannedChange {
 	return plannedChange{read: d.Varint(), size: d.Varint(), putBytes: int(d.Varint()), lease: d.Varint(), grows: d.Bool()}
 }
 
+// childOf returns what a pattern with a * has matched in a key. After any other prefix, it goes on to the next slash.
+func (j *job) childOf(key []byte) []byte {
+	prefix := j.Keys.MatchedPrefix(key)
+	if prefix != nil && !bytes.Equal(prefix, j.Keys.Prefix) && !slices.Contains(j.Keys.Patterns, string(prefix)) {
+		return prefix
+	}
+	if slash := bytes.IndexByte(key[len(prefix):], '/'); prefix != nil && slash >= 0 {
+		return key[:len(prefix)+slash+1]
+	}
+	return key
+}
+
 // count adds a change. They come in key order, so those of a child are adjacent.
-func (p *plan) count(prefix string, c change) {
+func (p *plan) count(child []byte, c change) {
+	if c.verb == verbSkip {
+		p.skipped++
+		return
+	}
 	p.add(c.verb)
 	p.newest = max(p.newest, mvcc.Revision(c.read))
 	if c.lease != 0 && !c.attached {
 		p.leases[c.lease] = true
 	}
-	child, named, namedMax := c.key, &p.keys, keysNamedMax
-	if slash := bytes.IndexByte(c.key[len(prefix):], '/'); slash >= 0 {
-		child, named, namedMax = c.key[:len(prefix)+slash+1], &p.directories, directoriesNamedMax
+	named, namedMax := &p.keys, keysNamedMax
+	if bytes.HasSuffix(child, []byte("/")) {
+		named, namedMax = &p.directories, directoriesNamedMax
 	}
-	if name := escape(child); len(p.children) == 0 || p.children[len(p.children)-1].Name != name {
+	if name := keyset.Escape(child); len(p.children) == 0 || p.children[len(p.children)-1].Name != name {
 		if *named == namedMax {
 			p.unnamed.add(c.verb)
 			return
@@ -121,9 +146,9 @@ func (p *plan) count(prefix string, c change) {
 	p.children[len(p.children)-1].add(c.verb)
 }
 
-func (p *plan) print(out io.Writer, prefix string, keys int64) error {
+func (p *plan) print(out io.Writer, summary string) error {
 	var text strings.Builder
-	fmt.Fprintf(&text, "%q had %d %s then: %s\n", prefix, keys, english.PluralWord(int(keys), "key", ""), p.describe())
+	fmt.Fprintf(&text, "%s: %s\n", summary, p.describe())
 	for _, child := range p.children {
 		fmt.Fprintf(&text, "  \"%s\": %s\n", child.Name, child.describe())
 	}
@@ -136,22 +161,46 @@ func (p *plan) print(out io.Writer, prefix string, keys int64) error {
 
 // makePlan finds the differences, and lists them in a dry run.
 func (j *job) makePlan(ctx context.Context, p *plan) error {
+	p.unmatched = j.Keys.Clone()
 	selects := func(c change) bool {
+		p.unmatched.Remove(c.key)
 		j.scope.observe(c)
 		return c.differs()
 	}
-	return j.pass(ctx, "comparing", selects, func(ctx context.Context, _ *grpc.ClientConn, batch []change) error {
-		for _, c := range batch {
-			if err := p.changes.Add(ctx, c.key, newPlannedChange(c).encode()); err != nil {
+	return j.pass(ctx, "comparing", selects, func(ctx context.Context, conn *grpc.ClientConn, batch []change) error {
+		for i := range batch {
+			if err := j.addToPlan(ctx, conn, p, &batch[i]); err != nil {
 				return err
 			}
 		}
 		for _, c := range batch {
-			p.count(j.Prefix, c)
+			p.count(j.childOf(c.key), c)
 			if j.DryRun {
 				fmt.Fprintf(j.Out, "%s %q\n", c.verb, c.key)
 			}
 		}
 		return nil
 	})
+}
+
+// addToPlan stores a change, or marks it as skipped.
+func (j *job) addToPlan(ctx context.Context, conn *grpc.ClientConn, p *plan, c *change) error {
+	if j.OnlyMissing {
+		alive, err := j.survivors.has(ctx, conn, c.lease)
+		if err != nil {
+			return err
+		}
+		if !alive {
+			c.verb = verbSkip
+		}
+	}
+	if c.verb == verbSkip {
+		return nil
+	}
+	if !j.replaces() {
+		if err := p.enqueue(ctx, *c); err != nil {
+			return err
+		}
+	}
+	return p.changes.Add(ctx, c.key, newPlannedChange(*c).encode())
 }

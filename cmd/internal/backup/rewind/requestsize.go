@@ -14,6 +14,9 @@ import (
 	"braid/mvcc"
 )
 
+// conditionBytes bounds what a transaction with a comparison adds to a put, apart from the key.
+const conditionBytes = 24
+
 // checkRequestSize refuses a plan with a put that exceeds --max-request-bytes (J14). No response has that limit, so it
 // sends a transaction of the largest put's size that does nothing.
 func (j *job) checkRequestSize(ctx context.Context, p *plan) error {
@@ -24,7 +27,11 @@ func (j *job) checkRequestSize(ctx context.Context, p *plan) error {
 			return err
 		}
 		c := decodePlannedChange(record.Value)
-		if n := c.putBytes + proto.Size(&pb.PutRequest{Lease: j.leases.actual(c.lease)}); c.putBytes > 0 && n > size {
+		n := c.putBytes + proto.Size(&pb.PutRequest{Lease: j.leases.actual(c.lease)})
+		if j.OnlyMissing { // it never puts without a comparison
+			n += len(record.Key) + conditionBytes
+		}
+		if c.putBytes > 0 && n > size {
 			key, size = string(record.Key), n
 		}
 	}

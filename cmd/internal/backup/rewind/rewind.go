@@ -1,4 +1,4 @@
-// Package rewind returns one prefix of a running cluster to a point of a continuous backup (J13 to J15). It is an ordinary
+// Package rewind returns some keys of a running cluster to a point of a continuous backup (J13 to J18). It is an ordinary
 // client: it reads the point's keys into a sorted file, and joins that with the cluster's keys in several passes.
 package rewind
 
@@ -11,19 +11,24 @@ import (
 	"slices"
 
 	"github.com/dustin/go-humanize/english"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/backup/changes"
 	"braid/cmd/internal/backup/repository"
 	"braid/cmd/internal/backup/restore"
+	"braid/cmd/internal/base/failure"
+	"braid/cmd/internal/base/keyset"
 	"braid/internal/extsort"
 	"braid/mvcc"
 )
 
 // Options say what to restore. Out receives the plan, and Log the progress and the question that Confirm waits for.
 type Options struct {
+	// Either Prefix or Keys selects the keys.
 	Prefix                           string
+	Keys                             keyset.Set
+	OnlyMissing, Undo                bool
+	UndoFile                         string
 	Target                           repository.Target
 	DryRun, Yes, AcceptOtherCluster  bool
 	IncludeSiblings, ExcludeSiblings bool
@@ -32,12 +37,14 @@ type Options struct {
 	Out, Log                         io.Writer
 	Confirm                          func() bool
 	Progress                         func(log io.Writer, step string) (report func(done, total int64), finish func())
+
+	keyFlags keyset.Flags
 }
 
 // Result names the target, and counts the differences that were found before the first write.
 type Result struct {
-	Revision mvcc.Revision       `json:"revision"`
-	Position repository.Position `json:"position"`
+	Revision mvcc.Revision       `json:"revision,omitempty"`
+	Position repository.Position `json:"position,omitempty"`
 	Counts
 	Children []Child `json:"children,omitempty"`
 	// UndoRevision is the cluster's just before this run's first write. Expired counts restored keys whose leases have ended.
@@ -46,9 +53,10 @@ type Result struct {
 	// Overwritten counts the changes that clients made after the plan. Overwrites has the first of them.
 	Overwritten int64       `json:"overwritten"`
 	Overwrites  []Overwrite `json:"overwrites,omitempty"`
+	*Outcome
 }
 
-// Run restores a prefix. After an error, some of the changes may have been made, and it can be run again.
+// Run restores the selected keys. After an error, some of the changes may have been made, and it can be run again.
 func Run(ctx context.Context, r *repository.Reader, cluster *changes.Source, o Options) (res Result, err error) {
 	p, err := r.Resolve(ctx, o.Target)
 	if err != nil {
@@ -64,20 +72,20 @@ func Run(ctx context.Context, r *repository.Reader, cluster *changes.Source, o O
 	}
 	fmt.Fprintf(o.Out, "the target is revision %d of timeline %d (--to-position %d), last changed at %s\n", p.Revision, p.Timeline, p.Position, repository.FormatTime(p.Time))
 
-	j := newJob(o, cluster, p, origin == cluster.Cluster() && p.Timeline == r.Last().Timeline)
-	plan := &plan{changes: extsort.Sorter{Dir: os.TempDir()}, leases: map[int64]bool{}}
-	defer func() { err = errors.Join(err, j.target.Close(), plan.changes.Close()) }()
+	j := newJob(o, cluster, r, p, origin == cluster.Cluster() && p.Timeline == r.Last().Timeline)
+	plan := newPlan()
+	defer func() { err = errors.Join(err, j.target.Close(), plan.close()) }()
 	if err := j.readTarget(ctx, r, p); err != nil {
 		return res, err
 	}
 	if err := j.makePlan(ctx, plan); err != nil {
 		return res, err
 	}
-	if j.keys == 0 && plan.Counts == (Counts{}) {
-		return res, fmt.Errorf("no key has the prefix %q, at the target or now", o.Prefix)
-	}
 	res = Result{Revision: p.Revision, Position: p.Position, Counts: plan.Counts, Children: plan.children}
-	if err := plan.print(o.Out, o.Prefix, j.keys); err != nil || plan.Counts == (Counts{}) {
+	if o.OnlyMissing {
+		res.Outcome = &Outcome{LeaseEnded: plan.skipped}
+	}
+	if err := j.present(plan); err != nil || plan.Counts == (Counts{}) {
 		return res, err
 	}
 	if plan.newest > r.Newest() {
@@ -92,12 +100,36 @@ func Run(ctx context.Context, r *repository.Reader, cluster *changes.Source, o O
 	if o.DryRun {
 		return res, nil
 	}
-	err = j.execute(ctx, plan, &res)
+	if o.OnlyMissing {
+		err = j.createMissing(ctx, plan, &res)
+	} else {
+		err = j.execute(ctx, plan, &res)
+	}
 	return res, err
 }
 
+// present prints a plan. Patterns and names that select nothing may be mistyped.
+func (j *job) present(p *plan) error {
+	when := "at the target or now"
+	if j.OnlyMissing {
+		when = "at the target"
+	}
+	switch {
+	case j.keys == 0 && p.Counts == (Counts{}) && j.Prefix != "":
+		return failure.NotFound.Errorf("no key has the prefix %s, %s", j.Keys, when)
+	case j.keys == 0 && p.Counts == (Counts{}):
+		return failure.NotFound.Errorf("no key matches %s, %s", j.Keys, when)
+	case j.Prefix == "" && !p.unmatched.Empty():
+		fmt.Fprintf(j.Out, "warning: no key matches %s, %s\n", p.unmatched, when)
+	}
+	if p.skipped > 0 {
+		fmt.Fprintf(j.Out, "skipping %s whose lease has ended\n", countKeys(p.skipped))
+	}
+	return p.print(j.Out, fmt.Sprintf("%s had %s then", j.Keys, countKeys(j.keys)))
+}
+
 // checkRevision refuses a cluster that is behind the target's timeline (J16). Only a compaction would end the watches that
-// the prefix's clients resume at its future revisions, and that would end other tenants' watches too.
+// the keys' clients resume at its future revisions, and that would end other tenants' watches too.
 func (o *Options) checkRevision(head mvcc.Revision, c *repository.Catalog, p repository.Point) error {
 	seen := p.Revision
 	for _, l := range c.Logs {
@@ -108,13 +140,15 @@ func (o *Options) checkRevision(head mvcc.Revision, c *repository.Catalog, p rep
 	if head >= seen || o.AcceptLowerRevision {
 		return nil
 	}
-	return fmt.Errorf("the cluster is at revision %d, and the prefix's clients may have seen revision %d, so their watches would miss changes without an error; "+
+	return fmt.Errorf("the cluster is at revision %d, and the keys' clients may have seen revision %d, so their watches would miss changes without an error; "+
 		"restart all of them, so that they forget their revisions, and pass --accept-lower-revision; nothing was changed", head, seen)
 }
 
-func newJob(o Options, cluster *changes.Source, p repository.Point, sameHistory bool) *job {
+func newJob(o Options, cluster *changes.Source, r *repository.Reader, p repository.Point, sameHistory bool) *job {
+	o.Keys.Prefix = []byte(o.Prefix)
 	j := &job{
-		Options: o, cluster: cluster, end: []byte(clientv3.GetPrefixRangeEnd(o.Prefix)), target: extsort.Sorter{Dir: os.TempDir()}, opsMax: batchOpsMax,
+		// An undo file may list a key once for each run.
+		Options: o, cluster: cluster, target: extsort.Sorter{Dir: os.TempDir(), LastOnly: true}, opsMax: batchOpsMax,
 		scope:      newScope(o),
 		overwrites: overwrites{out: o.Out, pending: map[string]int64{}},
 		leases: leases{
@@ -122,13 +156,14 @@ func newJob(o Options, cluster *changes.Source, p repository.Point, sameHistory 
 			accepted: map[int64]leaseUse{}, replaced: map[int64]bool{}, ready: map[int64]bool{},
 		},
 	}
-	j.leases.scope = &j.scope
+	j.leases.selects = func(key []byte) bool { return j.Keys.Contains(key) && !j.scope.excludes(key) }
+	j.survivors = survivors{leases: &j.leases, repository: r, verdicts: map[int64]bool{}}
 	return j
 }
 
 // approve checks that a plan can be carried out, and asks the operator unless this is a dry run.
 func (j *job) approve(ctx context.Context, p *plan) error {
-	if !j.IncludeSiblings {
+	if j.Prefix != "" && !j.IncludeSiblings {
 		if err := j.scope.confine(); err != nil {
 			return err
 		}
@@ -139,17 +174,33 @@ func (j *job) approve(ctx context.Context, p *plan) error {
 	if j.DryRun || j.Yes {
 		return nil
 	}
-	fmt.Fprint(j.Log, `Stop the prefix's clients first. Type "yes" to continue: `)
+	if err := j.confirm(); err != nil {
+		return err
+	}
+	return j.checkCluster(ctx, p) // the question may have waited for long
+}
+
+func (j *job) confirm() error {
+	if j.Yes {
+		return nil
+	}
+	if j.replaces() {
+		fmt.Fprint(j.Log, "Stop the keys' clients first. ")
+	}
+	fmt.Fprint(j.Log, `Type "yes" to continue: `)
 	if !j.Confirm() {
 		return errors.New("not confirmed (--yes skips the question)")
 	}
-	return j.checkCluster(ctx, p) // the question may have waited for long
+	return nil
 }
 
 // checkCluster checks a plan against the cluster's space, leases and request limit as they are now.
 func (j *job) checkCluster(ctx context.Context, p *plan) error {
 	if err := j.checkSpace(ctx, p); err != nil {
 		return err
+	}
+	if j.OnlyMissing { // it grants no lease
+		return j.checkRequestSize(ctx, p)
 	}
 	report, finish := j.Progress(j.Log, "checking leases")
 	defer finish()
@@ -174,7 +225,7 @@ func (j *job) execute(ctx context.Context, p *plan, res *Result) (err error) {
 	}
 	res.Overwritten, res.Overwrites = j.overwrites.count, j.overwrites.listed
 	if err != nil {
-		return fmt.Errorf("%w; the prefix may be partly restored: to finish, run again with --to-position %d in place of the target; "+
+		return fmt.Errorf("%w; the keys may be partly restored: to finish, run again with --to-position %d in place of the target; "+
 			"if this was the first run, keep --to-revision %d as the way to undo it", err, res.Position, res.UndoRevision)
 	}
 	if res.Overwritten > 0 {
@@ -184,17 +235,13 @@ func (j *job) execute(ctx context.Context, p *plan, res *Result) (err error) {
 		fmt.Fprintf(j.Out, "warning: %d %s since; run the restore again if necessary\n", res.Expired,
 			english.PluralWord(int(res.Expired), "key has ended with its lease", "keys have ended with their leases"))
 	}
-	_, err = fmt.Fprintf(j.Out, "restored and verified %q\n", j.Prefix)
+	_, err = fmt.Fprintf(j.Out, "restored and verified %s\n", j.Keys)
 	return err
 }
 
 func (j *job) readTarget(ctx context.Context, r *repository.Reader, p repository.Point) (err error) {
-	span := mvcc.Span{Start: []byte(j.Prefix)}
-	if string(j.end) != "\x00" { // etcd's notation for no upper bound
-		span.End = j.end
-	}
 	report, finish := j.Progress(j.Log, "reading the repository")
 	defer finish()
-	j.leases.ttls, err = restore.ReadSpan(ctx, r, p, span, &j.target, report)
+	j.leases.ttls, err = restore.ReadKeys(ctx, r, p, j.Keys, &j.target, report)
 	return err
 }

@@ -15,13 +15,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/rpc/adminpb"
+	"braid/mvcc"
 )
 
 // rooms says how much the members can grow, and which keys they hold.
 type rooms struct {
 	// bytes has the members that are known to have a limit. The unit is that of Version.LogicalSize.
 	bytes map[uint64]int64
-	// regions overlap the prefix. On etcd there are none, and every member holds all keys.
+	// regions reach from the first selected key to the last. On etcd there are none, and every member holds all keys.
 	regions []*adminpb.Region
 }
 
@@ -102,14 +103,16 @@ func (j *job) readRooms(ctx context.Context, conn *grpc.ClientConn) (rooms, erro
 }
 
 func (j *job) listRegions(ctx context.Context, admin adminpb.AdminClient) (regions []*adminpb.Region, _ error) {
-	for from := []byte(j.Prefix); ; {
+	ranges := j.Keys.Ranges()
+	all := mvcc.Span{Start: ranges[0].Start, End: ranges[len(ranges)-1].End}
+	for from := all.Start; ; {
 		resp, err := admin.ListRegions(ctx, &adminpb.ListRegionsRequest{From: from})
 		if err != nil || len(resp.Regions) == 0 {
 			return regions, err
 		}
 		regions = append(regions, resp.Regions...)
 		from = regions[len(regions)-1].EndKey
-		if !resp.More || !bytes.HasPrefix(from, []byte(j.Prefix)) {
+		if !resp.More || !all.Contains(from) {
 			return regions, nil
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"braid/cmd/internal/base/keyset"
 	"braid/gateway"
 	"braid/mvcc"
 )
@@ -89,7 +89,10 @@ func (j *job) sizesAfter(ctx context.Context, p *plan, quotas Quotas) (map[quota
 		if err != nil {
 			return nil, err
 		}
-		if q := quotas.match(record.Key); q.size > 0 && decodePlannedChange(record.Value).grows {
+		q, c := quotas.match(record.Key), decodePlannedChange(record.Value)
+		if q.size > 0 && j.OnlyMissing {
+			sizes[q] += c.size
+		} else if q.size > 0 && c.grows {
 			sizes[q] = 0
 		}
 	}
@@ -98,12 +101,12 @@ func (j *job) sizesAfter(ctx context.Context, p *plan, quotas Quotas) (map[quota
 			return nil, err
 		}
 		q := quotas.match(v.Key)
-		if _, grows := sizes[q]; grows {
+		if _, grows := sizes[q]; grows && j.replaces() {
 			sizes[q] += v.LogicalSize()
 		}
 	}
 	for q := range sizes {
-		if strings.HasPrefix(q.prefix, j.Prefix) {
+		if j.replaces() && j.Keys.MatchedPrefix([]byte(q.prefix)) != nil {
 			continue
 		}
 		outside, err := j.sizeOutside(ctx, quotas, q)
@@ -115,38 +118,35 @@ func (j *job) sizesAfter(ctx context.Context, p *plan, quotas Quotas) (map[quota
 	return sizes, nil
 }
 
-// sizeOutside measures the other keys of a quota that encloses the restored prefix.
+// sizeOutside measures the keys of a quota that the restore leaves as they are.
 func (j *job) sizeOutside(ctx context.Context, quotas Quotas, q quota) (size int64, _ error) {
 	report, finish := j.Progress(j.Log, "measuring the quota")
 	defer finish()
 	from, end := []byte(q.prefix), []byte(clientv3.GetPrefixRangeEnd(q.prefix))
 	// read advances from, and stops at the first key of a prefix that does not count.
 	read := func(ctx context.Context, conn *grpc.ClientConn) error {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		stream, err := pb.NewKVClient(conn).RangeStream(ctx, &pb.RangeRequest{Key: from, RangeEnd: end})
-		for err == nil {
-			var resp *pb.RangeStreamResponse
-			resp, err = stream.Recv()
-			for _, kv := range resp.GetRangeResponse().GetKvs() {
-				if bytes.HasPrefix(kv.Key, []byte(j.Prefix)) {
-					from = j.end
+		for chunk, err := range readSpan(ctx, conn, mvcc.Span{Start: from, End: end}, false) {
+			if err != nil {
+				return err
+			}
+			for _, kv := range chunk {
+				if prefix := j.Keys.MatchedPrefix(kv.Key); prefix != nil && j.replaces() {
+					from = keyset.Under(prefix).End
 					return nil
 				}
 				if inner := quotas.match(kv.Key); inner != q {
 					from = []byte(clientv3.GetPrefixRangeEnd(inner.prefix))
 					return nil
 				}
-				size += logicalSize(kv.Key, kv.Value)
+				if !j.replaces() || !j.Keys.Contains(kv.Key) {
+					size += logicalSize(kv.Key, kv.Value)
+				}
 				from = mvcc.Key(kv.Key).End
 			}
 			report(min(size, q.size), q.size)
 		}
-		if errors.Is(err, io.EOF) {
-			from = end
-			return nil
-		}
-		return err
+		from = end
+		return nil
 	}
 	err := j.transfer(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 		for bytes.Compare(from, end) < 0 {

@@ -25,18 +25,13 @@ func (j *job) write(ctx context.Context, conn *grpc.ClientConn, batch []change) 
 			}
 			lease = j.leases.actual(lease)
 		}
-		op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: c.key, Value: c.value, Lease: lease}}}
-		if c.verb == verbDelete {
-			op.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: c.key}}
-		}
-		req.Compare = append(req.Compare, &pb.Compare{Key: c.key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: c.read}})
-		req.Success = append(req.Success, op)
+		addChange(req, c, lease)
 	}
 	bounded, cancel := context.WithTimeout(ctx, patience/2)
 	defer cancel()
 	kv, first := pb.NewKVClient(conn), batch[0]
 	resp, err := kv.Txn(bounded, req)
-	tooLarge := changes.Is(err, rpctypes.ErrTooManyOps) || changes.Is(err, rpctypes.ErrRequestTooLarge)
+	tooLarge := isTooLarge(err)
 	switch {
 	case tooLarge && len(batch) > 1:
 		half := len(batch) / 2
@@ -52,9 +47,27 @@ func (j *job) write(ctx context.Context, conn *grpc.ClientConn, batch []change) 
 	}
 	if err != nil {
 		clear(j.leases.ready) // one may have expired
-		return status.Errorf(status.Code(err), "failed to %s %s: %s", first.verb, mvcc.QuoteKey(first.key), rpctypes.ErrorDesc(err))
+		return writeError(first, err)
 	}
 	return nil
+}
+
+// addChange makes a transaction fail unless the change's key is as it was read.
+func addChange(req *pb.TxnRequest, c change, lease int64) {
+	op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: c.key, Value: c.value, Lease: lease}}}
+	if c.verb == verbDelete {
+		op.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: c.key}}
+	}
+	req.Compare = append(req.Compare, &pb.Compare{Key: c.key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: c.read}})
+	req.Success = append(req.Success, op)
+}
+
+func isTooLarge(err error) bool {
+	return changes.Is(err, rpctypes.ErrTooManyOps) || changes.Is(err, rpctypes.ErrRequestTooLarge)
+}
+
+func writeError(c change, err error) error {
+	return status.Errorf(status.Code(err), "failed to %s %s: %s", c.verb, mvcc.QuoteKey(c.key), rpctypes.ErrorDesc(err))
 }
 
 // putUnconditionally finds out afterwards whether the key was still as it was read.
