@@ -104,8 +104,10 @@ func (s *site) run(t *testing.T, script string) string {
 }
 
 // documented returns the block of the manual's page that has a text.
-func documented(t *testing.T, text string) string {
-	page, err := os.ReadFile("../../../../docs/operations/sharing.md")
+func documented(t *testing.T, text string) string { return documentedIn(t, "sharing.md", text) }
+
+func documentedIn(t *testing.T, name, text string) string {
+	page, err := os.ReadFile("../../../../docs/operations/" + name)
 	tc.Must(t, err)
 	for _, block := range regexp.MustCompile("(?s)```(?:sh|console)\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		if strings.Contains(block[1], text) {
