@@ -57,11 +57,7 @@ func decodeHello(b []byte) (hello, error) {
 
 // greet is the acceptor's half of the handshake: it checks who calls, and returns the session that the stream
 // belongs to.
-func (t *Transport) greet(b []byte, introduced bool) (*peer, context.Context, error) {
-	h, err := decodeHello(b)
-	if err != nil {
-		return nil, nil, err
-	}
+func (t *Transport) greet(h hello, introduced bool) (*peer, context.Context, error) {
 	switch {
 	case h.cluster != t.cfg.ClusterID:
 		return nil, nil, status.Errorf(codes.FailedPrecondition, "cluster ID mismatch: the caller belongs to cluster %x, this node to %x", h.cluster, t.cfg.ClusterID)
@@ -76,7 +72,7 @@ func (t *Transport) greet(b []byte, introduced bool) (*peer, context.Context, er
 		return nil, nil, status.Errorf(codes.FailedPrecondition, "store %s is not a member of this cluster", h.from)
 	}
 	session := p.session() // before the checks, so that a Disconnect that follows them ends this stream
-	err = p.admit(&h)
+	err := p.admit(&h)
 	if t.cfg.Gatekeeper != nil && !introduced {
 		err = p.oldReleaseError()
 	}
@@ -90,7 +86,7 @@ func (t *Transport) greet(b []byte, introduced bool) (*peer, context.Context, er
 // admit refuses a peer that has lost its history, in both directions: raft's messages refer to the log it lost.
 // It also refuses a process that is known to run an old release.
 func (p *peer) admit(h *hello) error {
-	if old := p.oldIncarnation.Load(); old != 0 && old == h.incarnation {
+	if p.isOld(h.incarnation) {
 		return p.oldReleaseError()
 	}
 	if !h.fresh || p.t.cfg.Admit == nil {

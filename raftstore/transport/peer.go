@@ -73,6 +73,7 @@ type peer struct {
 	release atomic.Pointer[string]
 	// oldIncarnation is the last process of the peer that was refused with ErrOldRelease, or zero.
 	oldIncarnation atomic.Uint64
+	pendingRelease pendingRelease
 
 	alive   atomic.Bool
 	revived atomic.Bool // the listeners of OnUp have yet to be told

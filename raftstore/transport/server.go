@@ -68,7 +68,11 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 			if err := s.RecvMsg(&b); err != nil {
 				return err
 			}
-			p, session, err := t.greet(b, introduced(s.Context()))
+			h, err := decodeHello(b)
+			if err != nil {
+				return err
+			}
+			p, session, err := t.greet(h, introduced(s.Context()))
 			if err != nil {
 				return err
 			}
@@ -77,6 +81,9 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 				return err
 			}
 			if err := s.SendMsg(t.hello(p.id)); err != nil {
+				return err
+			}
+			if err := p.awaitRelease(s.Context(), h.incarnation); err != nil {
 				return err
 			}
 			return f(p, s)

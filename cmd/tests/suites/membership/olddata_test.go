@@ -204,6 +204,25 @@ func TestOldPeerIsRefusedLater(t *testing.T) {
 	old.check(c)
 }
 
+// TestOldPeersThatAreDown starts a member with this release while the others are down, so that it cannot know their
+// release and writes its directory. The old release must still be able to use it.
+func TestOldPeersThatAreDown(t *testing.T) {
+	t.Parallel()
+	c, old := oldCluster{release: lastRefused}.start(t, multiGroup, 3)
+	c.StopNodes(c.Nodes...)
+	early := c.Nodes[0]
+	bin, args := early.Bin, early.Args
+	c.use(early, c.Bin)
+	tc.Must(t, early.Launch())
+	bounds.Eventually(t, "the start of "+early.Name, func(ctx context.Context) error {
+		return tc.CheckMetric(ctx, early.ClientURL(), "braid_raftstore_groups", func(groups float64) bool { return groups > 0 })
+	})
+	c.StopNodes(early)
+	early.Bin, early.Args = bin, args
+	c.start(c.Nodes...)
+	old.check(c)
+}
+
 // awaitMigrated waits until every member has rewritten its old records.
 func (c *cluster) awaitMigrated() {
 	c.T.Helper()
