@@ -21,8 +21,8 @@ var unitTestDirs = []string{"cmd/internal/testonly/sim", "cmd/internal/testonly/
 var (
 	makeRule = regexp.MustCompile(`(?m)^([a-z0-9-]+):.*\n((?:\t.*\n)+)`)
 	makeCall = regexp.MustCompile(`\bmake ([a-z0-9-]+)`)
-	// unitTestCall matches how the table and the Makefile test the main module.
-	unitTestCall = regexp.MustCompile(`cmd/dist/go test|\$\(SHIP_GO\)|_TEST\)`)
+	// unitTestCall matches how the table, the Makefile and the suites test the main module.
+	unitTestCall = regexp.MustCompile(`cmd/dist/go(", ")? ?test|\$\(SHIP_GO\)|_TEST\)`)
 	// folderMention matches an import or a path that may lead into a folder of cmd/tests.
 	folderMention = regexp.MustCompile(`(?:cmd/tests/|\./|"suites/)(?:suites/)?(\w+)`)
 	// pageMention matches the end of a string that names a Markdown file.
@@ -66,6 +66,7 @@ func (r *runner) inputsOf(s step) (*inputs, error) {
 		if err != nil {
 			return nil, err
 		}
+		in.unit = in.unit || unitTestCall.MatchString(text)
 		queue = append(queue, mentionedFolders(repo, text)...)
 		for _, m := range pageMention.FindAllStringSubmatch(text, -1) {
 			in.pages[m[1]] = true

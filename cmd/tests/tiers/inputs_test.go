@@ -24,6 +24,7 @@ func TestInputs(t *testing.T) {
 			doNot:  []string{"cmd/tests/suites/helm/render_test.go", "cmd/tests/suites/helm/README.md"},
 		},
 		"rollout": {affect: []string{"cmd/dist/chart/values.yaml", "cmd/tests/suites/kubernetes/run"}},
+		"pitr":    {affect: []string{"cmd/internal/backup/objstore/s3server_test.go"}}, // a suite runs it
 		"sim": {
 			affect: []string{"region/region.go", "cmd/internal/testonly/sim/world.go", "cmd/internal/testonly/sim/sim_test.go"},
 			doNot:  []string{"cmd/tests/go.mod", "cmd/tests/proc/proc.go", "docs/operations/upgrade.md"},
