@@ -112,16 +112,9 @@ func participants(regions []pdpb.Descriptor, req *pb.TxnRequest, homes []int64) 
 
 // leases calls fn with every key that a transaction may attach to a lease, on any branch.
 func leases(req *pb.TxnRequest, fn func(key []byte, lease int64)) {
-	for _, branch := range [...][]*pb.RequestOp{req.Success, req.Failure} {
-		for _, op := range branch {
-			switch o := op.Request.(type) {
-			case *pb.RequestOp_RequestPut:
-				if id := o.RequestPut.Lease; id != 0 {
-					fn(o.RequestPut.Key, id)
-				}
-			case *pb.RequestOp_RequestTxn:
-				leases(o.RequestTxn, fn)
-			}
+	for op := range allOps(req) {
+		if put := op.GetRequestPut(); put.GetLease() != 0 {
+			fn(put.Key, put.Lease)
 		}
 	}
 }
@@ -455,15 +448,7 @@ func (a *attempt) lock(ctx context.Context, part int, age pdpb.AttemptID) (regio
 
 // abort asks pd for an abort, until pd has the question.
 func (a *attempt) abort(ctx context.Context) (mvcc.Revision, error) {
-	for b := a.r.backoff(); ; {
-		rev, err := a.r.oracle.Abort(ctx, a.id)
-		if err == nil || !notExecuted(err) {
-			return rev, err
-		}
-		if werr := b.wait(ctx); werr != nil {
-			return 0, werr
-		}
-	}
+	return retry(ctx, a.r.backoff(), notExecuted, func() (mvcc.Revision, error) { return a.r.oracle.Abort(ctx, a.id) })
 }
 
 // evaluate runs the transaction at a read point that was asked for after the last grant, unless the grants

@@ -84,15 +84,7 @@ func (r *Router) HashKV(ctx context.Context, rev int64) (KVHash, error) {
 
 // compactHash asks the oracle until it answers.
 func (r *Router) compactHash(ctx context.Context, rev mvcc.Revision) (pdpb.CompactHash, error) {
-	for b := r.backoff(); ; {
-		h, err := r.oracle.CompactHash(ctx, rev)
-		if err == nil || !readAgain(err) {
-			return h, err
-		}
-		if werr := b.wait(ctx); werr != nil {
-			return h, werr
-		}
-	}
+	return retry(ctx, r.backoff(), readAgain, func() (pdpb.CompactHash, error) { return r.oracle.CompactHash(ctx, rev) })
 }
 
 // hash retries transient failures, continuing after the last record hashed: every step of a replica move

@@ -30,7 +30,7 @@ func (r *Router) LeaseRevoke(ctx context.Context, id int64) (mvcc.Revision, erro
 
 // LeaseRevokeGrant is LeaseRevoke for one grant of an id, or for any with 0 (L7).
 func (r *Router) LeaseRevokeGrant(ctx context.Context, id int64, grant uint64) (mvcc.Revision, error) {
-	return retryOverload(ctx, r.backoff(), func() (mvcc.Revision, error) { return r.revokeOnce(ctx, id, grant) })
+	return retry(ctx, r.backoff(), overloaded, func() (mvcc.Revision, error) { return r.revokeOnce(ctx, id, grant) })
 }
 
 func (r *Router) revokeOnce(ctx context.Context, id int64, grant uint64) (mvcc.Revision, error) {

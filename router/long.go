@@ -137,19 +137,11 @@ func (a *attempt) replan(ctx context.Context, n int) bool {
 // refreshID gives a long attempt a new id for its prepares. PD aborts ids below those that it has forgotten (T3), and
 // other transactions may have pushed this one there (T10).
 func (a *attempt) refreshID(ctx context.Context) error {
-	for b := a.r.backoff(); ; {
-		id, err := a.r.oracle.Attempt(ctx, true)
-		if err == nil {
-			a.id = id
-			return nil
-		}
-		if !readAgain(err) {
-			return err
-		}
-		if err := b.wait(ctx); err != nil {
-			return err
-		}
+	id, err := retry(ctx, a.r.backoff(), readAgain, func() (pdpb.AttemptID, error) { return a.r.oracle.Attempt(ctx, true) })
+	if err == nil {
+		a.id = id
 	}
+	return err
 }
 
 // awaitSweeps delays the response to a committed transaction until this node can read the regions that write bulk

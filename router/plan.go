@@ -1,6 +1,8 @@
 package router
 
 import (
+	"slices"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/mvcc"
@@ -97,16 +99,9 @@ func (p *placer) span(key, end []byte) error {
 
 // onlyReads says whether no branch of a transaction can write.
 func onlyReads(req *pb.TxnRequest) bool {
-	for _, branch := range [...][]*pb.RequestOp{req.Success, req.Failure} {
-		for _, op := range branch {
-			switch o := op.Request.(type) {
-			case *pb.RequestOp_RequestPut, *pb.RequestOp_RequestDeleteRange:
-				return false
-			case *pb.RequestOp_RequestTxn:
-				if !onlyReads(o.RequestTxn) {
-					return false
-				}
-			}
+	for op := range allOps(req) {
+		if op.GetRequestPut() != nil || op.GetRequestDeleteRange() != nil {
+			return false
 		}
 	}
 	return true
@@ -129,14 +124,8 @@ func compares(req *pb.TxnRequest) bool {
 // both branches are ranges. A nested transaction always goes the way of a write there, which is
 // why its size is limited like that of a write.
 func ReadOnly(req *pb.TxnRequest) bool {
-	for _, branch := range [...][]*pb.RequestOp{req.Success, req.Failure} {
-		for _, op := range branch {
-			if op.GetRequestRange() == nil {
-				return false
-			}
-		}
-	}
-	return true
+	isOther := func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
+	return !slices.ContainsFunc(req.Success, isOther) && !slices.ContainsFunc(req.Failure, isOther)
 }
 
 // serializableTxn says whether a read-only transaction may be answered from this node alone. One
@@ -146,11 +135,9 @@ func serializableTxn(req *pb.TxnRequest) bool {
 	if !ReadOnly(req) || len(req.Success)+len(req.Failure) == 0 {
 		return false
 	}
-	for _, branch := range [...][]*pb.RequestOp{req.Success, req.Failure} {
-		for _, op := range branch {
-			if !op.GetRequestRange().Serializable {
-				return false
-			}
+	for op := range allOps(req) {
+		if !op.GetRequestRange().Serializable {
+			return false
 		}
 	}
 	return true
@@ -176,18 +163,9 @@ func spans(dst []mvcc.Span, req *pb.TxnRequest) []mvcc.Span {
 
 // namesRevision says whether a range of a transaction names a revision.
 func namesRevision(req *pb.TxnRequest) bool {
-	for _, branch := range [...][]*pb.RequestOp{req.Success, req.Failure} {
-		for _, op := range branch {
-			switch o := op.Request.(type) {
-			case *pb.RequestOp_RequestRange:
-				if o.RequestRange.Revision != 0 {
-					return true
-				}
-			case *pb.RequestOp_RequestTxn:
-				if namesRevision(o.RequestTxn) {
-					return true
-				}
-			}
+	for op := range allOps(req) {
+		if op.GetRequestRange().GetRevision() != 0 {
+			return true
 		}
 	}
 	return false

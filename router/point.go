@@ -65,16 +65,9 @@ func (r *Router) readPoint(ctx context.Context) (point, error) {
 // confirmedPoint asks the oracle until the request's time is up; the fence is in force at the point.
 func (r *Router) confirmedPoint(ctx context.Context) (point, pdpb.Fence, error) {
 	defer stage.Begin(ctx, stage.ReadPoint).End()
-	p, err := r.oracle.ReadPoint(ctx)
+	p, err := retry(ctx, r.backoff(), readAgain, func() (pdpb.ReadPoint, error) { return r.oracle.ReadPoint(ctx) })
 	if err != nil {
-		for b := r.backoff(); err != nil; p, err = r.oracle.ReadPoint(ctx) {
-			if !readAgain(err) {
-				return point{}, 0, err
-			}
-			if werr := b.wait(ctx); werr != nil {
-				return point{}, 0, werr
-			}
-		}
+		return point{}, 0, err
 	}
 	return point{cut: p.Cut, rev: p.Rev, floor: p.Floor}, p.Fence, nil
 }

@@ -22,24 +22,19 @@ func (r *reader) backoff() backoff { return newBackoff(r.opts) }
 
 // ask reads once from the region that owns a key, of which req is told, and again while nothing was read.
 func (r *reader) ask(ctx context.Context, key []byte, req func(d *pdpb.Descriptor) *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
-	for b := r.backoff(); ; {
-		err := error(ErrNoRegion)
-		if d, ok := find(r.directory.Regions(), key); ok {
-			q := req(d)
-			q.Region, q.Epoch = d.ID, d.Epoch
-			var resp *regionpb.ReadResponse
-			if resp, err = r.replicas.Read(ctx, *d, q); err == nil {
-				return resp, nil
-			}
-			err = raced(err)
+	return retry(ctx, r.backoff(), readAgain, func() (*regionpb.ReadResponse, error) {
+		d, ok := find(r.directory.Regions(), key)
+		if !ok {
+			return nil, ErrNoRegion
 		}
-		if !readAgain(err) {
-			return nil, err
+		q := req(d)
+		q.Region, q.Epoch = d.ID, d.Epoch
+		resp, err := r.replicas.Read(ctx, *d, q)
+		if err != nil {
+			return nil, raced(err)
 		}
-		if werr := b.wait(ctx); werr != nil {
-			return nil, werr
-		}
-	}
+		return resp, nil
+	})
 }
 
 // visit asks every region of some spans for next to nothing in a view, which waits until its
@@ -99,21 +94,13 @@ func touchRequest(d *pdpb.Descriptor, key []byte, v view) *regionpb.ReadRequest 
 // touch reads one key without its value, the cheapest read there is. It returns the revision that
 // was read and where the next region starts, nil at the end of the key space.
 func (r *reader) touch(ctx context.Context, key []byte, v view) (mvcc.Revision, []byte, error) {
-	for b := r.backoff(); ; {
-		err := error(ErrNoRegion)
-		if d, ok := find(r.directory.Regions(), key); ok {
-			var resp *regionpb.ReadResponse
-			resp, err = r.replicas.Read(ctx, *d, touchRequest(d, key, v))
-			if err == nil {
-				return resp.Rev, d.Span.End, nil
-			}
-			err = raced(err)
-		}
-		if !readAgain(err) {
-			return 0, nil, err
-		}
-		if werr := b.wait(ctx); werr != nil {
-			return 0, nil, werr
-		}
+	var next []byte
+	resp, err := r.ask(ctx, key, func(d *pdpb.Descriptor) *regionpb.ReadRequest {
+		next = d.Span.End
+		return touchRequest(d, key, v)
+	})
+	if err != nil {
+		return 0, nil, err
 	}
+	return resp.Rev, next, nil
 }

@@ -51,7 +51,7 @@ func awaitsPredecessor(r *pb.RangeRequest) bool {
 // retryIfRelease runs a request once, or with RetryOverload if it is a release.
 func retryIfRelease[T any](ctx context.Context, pauses backoff, req proto.Message, run func() (T, error)) (T, error) {
 	if IsRelease(req) {
-		return retryOverload(ctx, pauses, run)
+		return retry(ctx, pauses, overloaded, run)
 	}
 	return run()
 }
@@ -60,17 +60,7 @@ func retryIfRelease[T any](ctx context.Context, pauses backoff, req proto.Messag
 // A request that was refused so has not run.
 func RetryOverload[T any](ctx context.Context, request func() (T, error)) (T, error) {
 	opts := Options{}.withDefaults()
-	return retryOverload(ctx, newBackoff(&opts), request)
+	return retry(ctx, newBackoff(&opts), overloaded, request)
 }
 
-// retryOverload is RetryOverload with a router's own pauses, whose jitter the simulator takes from its seed.
-func retryOverload[T any](ctx context.Context, pauses backoff, request func() (T, error)) (T, error) {
-	resp, err := request()
-	for codeOf(err) == regionpb.TooManyRequests {
-		if err := pauses.wait(ctx); err != nil {
-			return resp, err
-		}
-		resp, err = request()
-	}
-	return resp, err
-}
+func overloaded(err error) bool { return codeOf(err) == regionpb.TooManyRequests }

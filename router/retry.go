@@ -25,3 +25,16 @@ func (b *backoff) wait(ctx context.Context) error {
 	pause := b.pauses.Next()
 	return pacing.Sleep(ctx, pause-time.Duration(b.opts.Jitter(int64(pause)/2+1)))
 }
+
+// retry repeats a request, with pauses, for as long as again accepts its error and the request's time lasts.
+func retry[T any](ctx context.Context, pauses backoff, again func(error) bool, request func() (T, error)) (T, error) {
+	for {
+		resp, err := request()
+		if err == nil || !again(err) {
+			return resp, err
+		}
+		if err := pauses.wait(ctx); err != nil {
+			return resp, err
+		}
+	}
+}

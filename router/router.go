@@ -14,6 +14,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -164,30 +165,15 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	def := func(v *time.Duration, d time.Duration) {
-		if *v <= 0 {
-			*v = d
-		}
-	}
-	def(&o.RequestTimeout, 7*time.Second)
-	def(&o.LocalWait, 500*time.Millisecond)
-	def(&o.RetryMin, 2*time.Millisecond)
-	def(&o.RetryMax, 100*time.Millisecond)
-	if o.ChunkBytes <= 0 {
-		o.ChunkBytes = 256 << 10
-	}
-	if o.PageBytes <= 0 {
-		o.PageBytes = 2 << 20
-	}
-	if o.BulkKeys <= 0 {
-		o.BulkKeys = 16 << 10
-	}
-	if o.BulkBytes <= 0 {
-		o.BulkBytes = 4 << 20
-	}
-	if o.CountWorkers <= 0 {
-		o.CountWorkers = 8
-	}
+	o.RequestTimeout = cmp.Or(o.RequestTimeout, 7*time.Second)
+	o.LocalWait = cmp.Or(o.LocalWait, 500*time.Millisecond)
+	o.RetryMin = cmp.Or(o.RetryMin, 2*time.Millisecond)
+	o.RetryMax = cmp.Or(o.RetryMax, 100*time.Millisecond)
+	o.ChunkBytes = cmp.Or(o.ChunkBytes, 256<<10)
+	o.PageBytes = cmp.Or(o.PageBytes, 2<<20)
+	o.BulkKeys = cmp.Or(o.BulkKeys, 16<<10)
+	o.BulkBytes = cmp.Or(o.BulkBytes, 4<<20)
+	o.CountWorkers = cmp.Or(o.CountWorkers, 8)
 	if o.GetScheduler == nil {
 		o.GetScheduler = goScheduler{}
 	}
@@ -258,11 +244,7 @@ func settle(client context.Context, err error) error {
 
 // codeOf returns the code of a region's error, 0 for any other error.
 func codeOf(err error) regionpb.Code {
-	if err == nil {
-		return 0 // without the allocation that As needs
-	}
-	var re *regionpb.Error
-	if errors.As(err, &re) {
+	if re, ok := errors.AsType[*regionpb.Error](err); ok {
 		return re.Code
 	}
 	return 0

@@ -134,16 +134,7 @@ func (st *stream) fillLater(ctx context.Context, s *scan, pending []*mvccpb.KeyV
 
 // countRest counts the keys beyond a stream's limit. Like a later chunk, it waits instead of being refused (Z7).
 func (st *stream) countRest(ctx context.Context, v view, rest mvcc.Span) (int64, error) {
-	pauses := st.r.backoff()
-	for {
-		keys, err := st.count(ctx, v, rest)
-		if codeOf(err) != regionpb.TooManyRequests {
-			return keys, err
-		}
-		if err := pauses.wait(ctx); err != nil {
-			return 0, err
-		}
-	}
+	return retry(ctx, st.r.backoff(), overloaded, func() (int64, error) { return st.count(ctx, v, rest) })
 }
 
 // fill reads until there is one key more than the chunk takes, which shows that the chunk is not
