@@ -15,10 +15,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"braid/gateway/auth"
 	"braid/mvcc"
+	"braid/region/regionpb"
 	"braid/watchsvc"
 )
 
@@ -181,16 +183,7 @@ func watchKey(key []byte) []byte {
 
 // watchSpan is what etcd's key and range_end mean in a watch: an empty key is the smallest one, an
 // end of one zero byte means everything from the key on.
-func watchSpan(key, end []byte) mvcc.Span {
-	key = watchKey(key)
-	switch {
-	case len(end) == 0:
-		return mvcc.Key(key)
-	case len(end) == 1 && end[0] == 0:
-		return mvcc.Span{Start: key}
-	}
-	return mvcc.Span{Start: key, End: end}
-}
+func watchSpan(key, end []byte) mvcc.Span { return regionpb.RangeSpan(watchKey(key), end) }
 
 // send sends what the stream holds, and looks at its clocks.
 func (ws *watchStream) send(received <-chan error) error {
@@ -484,7 +477,7 @@ func sendFragments(wr *pb.WatchResponse, bytesMax int, send func(*pb.WatchRespon
 		size, n := base, 0
 		for n < len(rest) {
 			body := proto.Size(rest[n])
-			size += body + 1 + varintLen(body)
+			size += body + 1 + protowire.SizeVarint(uint64(body))
 			if n > 0 && size >= bytesMax {
 				break
 			}
@@ -498,12 +491,4 @@ func sendFragments(wr *pb.WatchResponse, bytesMax int, send func(*pb.WatchRespon
 		}
 	}
 	return nil
-}
-
-func varintLen(n int) int {
-	l := 1
-	for ; n >= 0x80; n >>= 7 {
-		l++
-	}
-	return l
 }

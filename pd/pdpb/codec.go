@@ -259,24 +259,11 @@ func (d *Dec) Mark() (m Mark) {
 	return m
 }
 
-// Append appends the encoding of the read point.
-func (p *ReadPoint) Append(b []byte) []byte {
-	b = append(b, codecVersion)
-	b = binary.AppendUvarint(b, uint64(p.Cut))
-	b = binary.AppendVarint(b, int64(p.Rev))
-	b = binary.AppendVarint(b, int64(p.Floor))
-	return binary.AppendUvarint(b, uint64(p.Fence))
-}
+// Append appends the encoding of the read point, which is that of a mark.
+func (p *ReadPoint) Append(b []byte) []byte { return (*Mark)(p).Append(b) }
 
 // ReadPoint reads a read point.
-func (d *Dec) ReadPoint() (p ReadPoint) {
-	d.Version(codecVersion)
-	p.Cut = Cut(d.Uvarint())
-	p.Rev = mvcc.Revision(d.Varint())
-	p.Floor = mvcc.Revision(d.Varint())
-	p.Fence = Fence(d.Uvarint())
-	return p
-}
+func (d *Dec) ReadPoint() ReadPoint { return ReadPoint(d.Mark()) }
 
 // Append appends the encoding.
 func (r *Restored) Append(b []byte) []byte {

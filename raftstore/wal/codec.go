@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"braid/internal/cursor"
@@ -48,16 +49,8 @@ func appendPosition(b []byte, p Position) []byte {
 	return binary.AppendUvarint(b, p.Term)
 }
 
-func uvarintBytes(v uint64) int {
-	n := 1
-	for ; v >= 0x80; v >>= 7 {
-		n++
-	}
-	return n
-}
-
 func entryBytes(e *raftpb.Entry) int {
-	return 5 + uvarintBytes(e.GetIndex()) + uvarintBytes(e.GetTerm()) + len(e.GetData())
+	return 5 + protowire.SizeVarint(e.GetIndex()) + protowire.SizeVarint(e.GetTerm()) + len(e.GetData())
 }
 
 func appendEntry(b []byte, seed uint32, e *raftpb.Entry) []byte {
@@ -177,7 +170,6 @@ type change struct {
 	destroy    []raftid.ReplicaID // more than one only in a rewrite
 	reset      *Position
 	checkpoint *Checkpoint
-	ckptBytes  uint32
 	entries    []storedEntry
 	hard       *HardState
 	truncate   *Position
@@ -255,7 +247,6 @@ func decodeRecord(payload []byte, off int, c *change) (int, error) {
 }
 
 func (d *decoder) checkpoint(c *change) error {
-	before := len(d.Rest())
 	ck := &Checkpoint{Position: d.position()}
 	conf := d.Bytes()
 	ck.Data = append([]byte(nil), d.Bytes()...)
@@ -268,7 +259,7 @@ func (d *decoder) checkpoint(c *change) error {
 			return fmt.Errorf("wal: conf state of a checkpoint: %w", err)
 		}
 	}
-	c.checkpoint, c.ckptBytes = ck, uint32(before-len(d.Rest()))
+	c.checkpoint = ck
 	return nil
 }
 

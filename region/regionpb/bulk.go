@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"braid/mvcc"
+	"braid/pd/pdpb"
 )
 
 // DeleteRange extends a deletion to all live keys from Effect.Key up to End. If Effect.Detach is set, only the keys
@@ -49,7 +50,7 @@ func (x *DeleteRange) size() int { return bytesLen(x.End) + uvarintLen(uint64(x.
 
 // append needs no flag for a missing bound, because the range is never empty.
 func (x *DeleteRange) append(b []byte) []byte {
-	return binary.AppendUvarint(appendBytes(b, x.End), uint64(x.Count))
+	return binary.AppendUvarint(pdpb.AppendBytes(b, x.End), uint64(x.Count))
 }
 
 func (d *decoder) deleteRange() *DeleteRange {
@@ -68,7 +69,7 @@ type SweepCursor struct {
 }
 
 func (c *SweepCursor) append(b []byte) []byte {
-	return appendBytes(binary.AppendUvarint(binary.AppendUvarint(b, c.Effect), uint64(c.Done)), c.Next)
+	return pdpb.AppendBytes(binary.AppendUvarint(binary.AppendUvarint(b, c.Effect), uint64(c.Done)), c.Next)
 }
 
 func (d *decoder) sweepCursor() *SweepCursor {

@@ -83,13 +83,13 @@ func EncodeDirectRequest(r *DirectRequest) ([]byte, error) {
 			if err != nil {
 				return nil, err
 			}
-			b = appendBytes(b, data)
+			b = pdpb.AppendBytes(b, data)
 		}
 		b = binary.AppendUvarint(b, uint64(len(p.Puts)))
 		for j, put := range p.Puts {
 			b = binary.AppendUvarint(b, uint64(p.Subs[j]))
-			b = appendBytes(appendBytes(b, put.Key), put.Value)
-			b = appendBool(binary.AppendUvarint(b, zig(put.Lease)), put.IgnoreLease)
+			b = pdpb.AppendBytes(pdpb.AppendBytes(b, put.Key), put.Value)
+			b = pdpb.AppendBool(binary.AppendUvarint(b, zig(put.Lease)), put.IgnoreLease)
 		}
 	}
 	switch version {
@@ -104,11 +104,11 @@ func EncodeDirectRequest(r *DirectRequest) ([]byte, error) {
 func appendDirectRegistration(b []byte, v *DirectRegistration) []byte {
 	b = binary.AppendUvarint(b, zig(v.Lease))
 	b = binary.AppendUvarint(b, uint64(v.Home))
-	return appendSpan(b, v.Keys)
+	return pdpb.AppendSpan(b, v.Keys)
 }
 
 func (d *decoder) directRegistration(participants []RegionID) *DirectRegistration {
-	v := &DirectRegistration{Lease: d.Varint(), Home: RegionID(d.Uvarint()), Keys: d.span()}
+	v := &DirectRegistration{Lease: d.Varint(), Home: RegionID(d.Uvarint()), Keys: d.Span()}
 	if v.Lease == 0 || len(participants) != 2 || !slices.Contains(participants, v.Home) {
 		d.Fail("direct registration of lease %x in regions %v with its record in %d", uint64(v.Lease), participants, v.Home)
 	}
@@ -118,7 +118,7 @@ func (d *decoder) directRegistration(participants []RegionID) *DirectRegistratio
 func appendDirectRevocation(b []byte, v *DirectRevocation) []byte {
 	b = binary.AppendUvarint(b, v.Term)
 	b = binary.AppendUvarint(b, uint64(v.Home))
-	b = appendSpan(b, v.Keys)
+	b = pdpb.AppendSpan(b, v.Keys)
 	b = binary.AppendUvarint(b, uint64(len(v.Leases)))
 	for _, l := range v.Leases {
 		b = binary.AppendUvarint(b, zig(l.ID))
@@ -128,7 +128,7 @@ func appendDirectRevocation(b []byte, v *DirectRevocation) []byte {
 }
 
 func (d *decoder) directRevocation(participants []RegionID) *DirectRevocation {
-	v := &DirectRevocation{Term: d.Uvarint(), Home: RegionID(d.Uvarint()), Keys: d.span()}
+	v := &DirectRevocation{Term: d.Uvarint(), Home: RegionID(d.Uvarint()), Keys: d.Span()}
 	for range d.Len(2) {
 		v.Leases = append(v.Leases, LeaseLeft{ID: d.Varint(), Grant: d.Uvarint()})
 	}

@@ -207,11 +207,11 @@ func (e *Entry) appendHead(b []byte) []byte {
 	for i := range e.Prepares {
 		p := &e.Prepares[i]
 		b = binary.AppendUvarint(b, uint64(p.Attempt))
-		b = appendBool(b, len(p.Effects) > 0)
+		b = pdpb.AppendBool(b, len(p.Effects) > 0)
 		b = appendRegions(b, p.Participants)
 	}
 	if e.Split != nil {
-		b = appendBytes(binary.AppendUvarint(b, uint64(e.Split.Child)), e.Split.Key)
+		b = pdpb.AppendBytes(binary.AppendUvarint(b, uint64(e.Split.Child)), e.Split.Key)
 	}
 	return b
 }
@@ -258,7 +258,7 @@ func (f *Effect) append(b []byte) []byte {
 	if f.Bulk() {
 		flags |= effBulk
 	}
-	b = appendBytes(append(b, flags), f.Key)
+	b = pdpb.AppendBytes(append(b, flags), f.Key)
 	if f.Detach != 0 {
 		b = binary.AppendUvarint(b, zig(f.Detach))
 	}
@@ -275,7 +275,7 @@ func (f *Effect) append(b []byte) []byte {
 	if f.CreateKind == CreateKnown {
 		b = binary.AppendUvarint(b, uint64(f.Create))
 	}
-	return appendBytes(b, f.Value)
+	return pdpb.AppendBytes(b, f.Value)
 }
 
 // Summary is what a replica must know of an entry before it may apply it.

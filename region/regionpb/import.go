@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"braid/mvcc"
+	"braid/pd/pdpb"
 )
 
 // Import writes versions as another cluster numbered them, without evaluation (H3). It is alone in its entry, and
@@ -59,14 +60,14 @@ func (v *ImportedVersion) numbers(base mvcc.Revision) [6]uint64 {
 }
 
 func (m *Import) append(b []byte) []byte {
-	b = appendBool(binary.AppendUvarint(b, uint64(m.Base)), m.Sparse)
+	b = pdpb.AppendBool(binary.AppendUvarint(b, uint64(m.Base)), m.Sparse)
 	b = binary.AppendUvarint(b, uint64(len(m.Versions)))
 	for i := range m.Versions {
 		v := &m.Versions[i]
 		for _, x := range v.numbers(m.Base) {
 			b = binary.AppendUvarint(b, x)
 		}
-		b = appendBytes(appendBytes(appendBool(b, v.WasLive), v.Key), v.Value)
+		b = pdpb.AppendBytes(pdpb.AppendBytes(pdpb.AppendBool(b, v.WasLive), v.Key), v.Value)
 	}
 	return appendRecords(b, m.Records)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"braid/mvcc"
+	"braid/pd/pdpb"
 )
 
 // LeaseRecord is a lease as it is recorded. The record lies in the region that owns LeasePlace; only
@@ -112,7 +113,7 @@ func (l *LeaseRecord) Append(b []byte) []byte {
 	b = binary.AppendUvarint(b, zig(l.Remaining))
 	b = binary.AppendUvarint(b, uint64(len(l.Spans)))
 	for _, s := range l.Spans {
-		b = appendSpan(b, s)
+		b = pdpb.AppendSpan(b, s)
 	}
 	return b
 }
@@ -123,7 +124,7 @@ func DecodeLeaseRecord(data []byte) (*LeaseRecord, error) {
 	d.Version(leaseV2)
 	l := &LeaseRecord{Grant: d.Uvarint(), TTL: d.Varint(), Remaining: d.Varint()}
 	for n := d.Len(2); n > 0; n-- {
-		l.Spans = append(l.Spans, d.span())
+		l.Spans = append(l.Spans, d.Span())
 	}
 	return l, d.Done()
 }
@@ -152,9 +153,9 @@ func (r *RecordEffect) size() int {
 }
 
 func (r *RecordEffect) append(b []byte) []byte {
-	b = appendBytes(append(b, byte(r.Key.Kind)), r.Key.At)
+	b = pdpb.AppendBytes(append(b, byte(r.Key.Kind)), r.Key.At)
 	b = binary.AppendUvarint(b, zig(r.Key.ID))
-	return appendBytes(b, r.Value)
+	return pdpb.AppendBytes(b, r.Value)
 }
 
 func recordsSize(list []RecordEffect) int {
@@ -275,22 +276,22 @@ func appendLeaseCommand(b []byte, c *LeaseCommand) []byte {
 		b = binary.AppendUvarint(b, zig(v))
 	}
 	b = binary.AppendUvarint(b, c.Grant)
-	b = appendSpan(b, c.Span)
+	b = pdpb.AppendSpan(b, c.Span)
 	b = binary.AppendUvarint(b, c.Term)
 	b = binary.AppendUvarint(b, uint64(len(c.More)))
 	for _, l := range c.More {
 		b = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, zig(l.ID)), l.Grant), zig(l.Remaining))
 	}
-	b = appendBool(b, c.Only)
+	b = pdpb.AppendBool(b, c.Only)
 	b = binary.AppendUvarint(b, uint64(len(c.Keys)))
 	for _, k := range c.Keys {
-		b = appendBytes(b, k)
+		b = pdpb.AppendBytes(b, k)
 	}
 	return b
 }
 
 func (d *decoder) leaseCommand() *LeaseCommand {
-	c := &LeaseCommand{Op: LeaseOp(d.Byte()), ID: d.Varint(), TTL: d.Varint(), Remaining: d.Varint(), Grant: d.Uvarint(), Span: d.span(), Term: d.Uvarint()}
+	c := &LeaseCommand{Op: LeaseOp(d.Byte()), ID: d.Varint(), TTL: d.Varint(), Remaining: d.Varint(), Grant: d.Uvarint(), Span: d.Span(), Term: d.Uvarint()}
 	for n := d.Len(3); n > 0; n-- {
 		c.More = append(c.More, LeaseLeft{ID: d.Varint(), Grant: d.Uvarint(), Remaining: d.Varint()})
 	}

@@ -68,7 +68,7 @@ func (p *Position) Append(b []byte) []byte {
 		uint64(p.Fence), p.Sealed, p.ConfIndex} {
 		b = binary.AppendUvarint(b, v)
 	}
-	b = appendBytes(b, p.ConfState)
+	b = pdpb.AppendBytes(b, p.ConfState)
 	b = binary.AppendUvarint(b, zig(int64(p.Floor)))
 	b = appendDescriptor(b, &p.Descriptor)
 	if version == positionV4 {
@@ -79,7 +79,7 @@ func (p *Position) Append(b []byte) []byte {
 	for i := range p.Prepared {
 		b = append(b, p.Prepared[i].Encoded()...)
 	}
-	if b = appendBytes(b, p.Meta); p.Sweep != nil {
+	if b = pdpb.AppendBytes(b, p.Meta); p.Sweep != nil {
 		b = p.Sweep.append(b)
 	}
 	return b

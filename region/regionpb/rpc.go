@@ -160,12 +160,12 @@ func appendError(b []byte, err error) []byte {
 	if e.Code == LeaseNotRegistered {
 		b = appendTokens(b, []LeaseToken{e.Token})
 	}
-	b = appendBool(b, e.Descriptor != nil)
+	b = pdpb.AppendBool(b, e.Descriptor != nil)
 	if e.Descriptor != nil {
 		b = appendDescriptor(b, e.Descriptor)
 	}
 	if e.Code == LeaseSpread && e.Record != nil {
-		b = appendBytes(b, e.Record.Append(nil))
+		b = pdpb.AppendBytes(b, e.Record.Append(nil))
 	}
 	return b
 }
@@ -247,7 +247,7 @@ func AppendReadRequest(b []byte, r *ReadRequest) []byte {
 	b = binary.AppendUvarint(b, r.Epoch)
 	b = binary.AppendUvarint(b, uint64(r.Cut))
 	b = binary.AppendUvarint(b, zig(int64(r.Rev)))
-	b = appendSpan(b, r.Span)
+	b = pdpb.AppendSpan(b, r.Span)
 	b = binary.AppendUvarint(b, zig(r.Limit))
 	b = binary.AppendUvarint(b, zig(r.MaxBytes))
 	if filters {
@@ -258,7 +258,7 @@ func AppendReadRequest(b []byte, r *ReadRequest) []byte {
 	if len(r.Keys) > 0 {
 		b = binary.AppendUvarint(b, uint64(len(r.Keys)))
 		for _, k := range r.Keys {
-			b = appendBytes(b, k)
+			b = pdpb.AppendBytes(b, k)
 		}
 	}
 	if r.Lease != 0 {
@@ -281,7 +281,7 @@ func DecodeReadRequest(data []byte) (*ReadRequest, error) {
 	r := &ReadRequest{
 		KeysOnly: flags&readKeysOnly != 0, CountOnly: flags&readCountOnly != 0, WantCount: flags&readWantCount != 0,
 		Region: RegionID(d.Uvarint()), Epoch: d.Uvarint(), Cut: pdpb.Cut(d.Uvarint()), Rev: mvcc.Revision(d.Varint()),
-		Span: d.span(), Limit: d.Varint(), MaxBytes: d.Varint(),
+		Span: d.Span(), Limit: d.Varint(), MaxBytes: d.Varint(),
 	}
 	if flags&readFilters != 0 {
 		for _, v := range [...]*mvcc.Revision{&r.MinMod, &r.MaxMod, &r.MinCreate, &r.MaxCreate} {
@@ -357,7 +357,7 @@ func AppendReadResponse(b []byte, r *ReadResponse, err error) []byte {
 	b = binary.AppendUvarint(b, uint64(r.Rev))
 	b = binary.AppendUvarint(b, uint64(r.Now))
 	b = binary.AppendUvarint(b, uint64(r.Count))
-	b = appendKVs(appendBytes(b, r.Resume), r.KVs)
+	b = appendKVs(pdpb.AppendBytes(b, r.Resume), r.KVs)
 	if r.Measured {
 		b = binary.AppendUvarint(b, uint64(r.KeyBytes))
 	}
@@ -367,8 +367,8 @@ func AppendReadResponse(b []byte, r *ReadResponse, err error) []byte {
 func appendKVs(b []byte, kvs []*mvccpb.KeyValue) []byte {
 	b = binary.AppendUvarint(b, uint64(len(kvs)))
 	for _, kv := range kvs {
-		b = appendBytes(b, kv.Key)
-		b = appendBytes(b, kv.Value)
+		b = pdpb.AppendBytes(b, kv.Key)
+		b = pdpb.AppendBytes(b, kv.Value)
 		b = binary.AppendUvarint(b, uint64(kv.CreateRevision))
 		b = binary.AppendUvarint(b, uint64(kv.ModRevision))
 		b = binary.AppendUvarint(b, uint64(kv.Version))

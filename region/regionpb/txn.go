@@ -71,7 +71,7 @@ func appendLocks(b []byte, locks []LockSpan) []byte {
 		if l.Lease != 0 {
 			b = binary.AppendUvarint(append(b, flags|lockLease), zig(l.Lease))
 		} else {
-			b = appendSpan(append(b, flags), l.Span)
+			b = pdpb.AppendSpan(append(b, flags), l.Span)
 		}
 	}
 	return b
@@ -102,7 +102,7 @@ func (d *decoder) locks() []LockSpan {
 		locks[i].Exclusive = flags&lockExclusive != 0
 		switch flags &^ lockExclusive {
 		case 0:
-			locks[i].Span = d.span()
+			locks[i].Span = d.Span()
 		case lockLease:
 			if locks[i].Lease = d.Varint(); locks[i].Lease == 0 {
 				d.Fail("lock of no lease")
@@ -250,7 +250,7 @@ func AppendLockRequest(b []byte, r *LockRequest) []byte {
 	b = binary.AppendUvarint(b, uint64(r.Attempt))
 	b = binary.AppendUvarint(b, uint64(r.Age))
 	b = binary.AppendUvarint(b, r.Term)
-	b = appendBool(appendBool(b, r.Now), r.Heads)
+	b = pdpb.AppendBool(pdpb.AppendBool(b, r.Now), r.Heads)
 	b = binary.AppendUvarint(b, uint64(r.Fence+1))
 	return appendLocks(b, r.Locks)
 }
@@ -272,18 +272,18 @@ func AppendLockResponse(b []byte, g *LockGrant, err error) []byte {
 	}
 	b = binary.AppendUvarint(append(b, 0), g.ID.Term)
 	b = appendKVs(binary.AppendUvarint(b, g.ID.Seq), g.Heads)
-	b = appendBool(b, g.Whole)
+	b = pdpb.AppendBool(b, g.Whole)
 	if !g.Whole {
 		return b
 	}
 	b = binary.AppendUvarint(b, uint64(len(g.Records)))
 	for i := range g.Records {
 		b = binary.AppendUvarint(b, zig(g.Records[i].ID))
-		b = appendBytes(b, g.Records[i].Record.Append(nil))
+		b = pdpb.AppendBytes(b, g.Records[i].Record.Append(nil))
 	}
 	b = binary.AppendUvarint(b, uint64(len(g.Attached)))
 	for i := range g.Attached {
-		b = appendBytes(binary.AppendUvarint(b, zig(g.Attached[i].Lease)), g.Attached[i].Key)
+		b = pdpb.AppendBytes(binary.AppendUvarint(b, zig(g.Attached[i].Lease)), g.Attached[i].Key)
 	}
 	return b
 }

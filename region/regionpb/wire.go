@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"braid/internal/raftid"
-	"braid/mvcc"
 	"braid/pd/pdpb"
 )
 
@@ -25,11 +24,6 @@ func corrupt(what string) error { return fmt.Errorf("%w: %s", ErrCorrupt, what) 
 func uvarintLen(v uint64) int { return (bits.Len64(v|1) + 6) / 7 }
 
 func bytesLen(b []byte) int { return uvarintLen(uint64(len(b))) + len(b) }
-
-func appendBytes(b, v []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(v)))
-	return append(b, v...)
-}
 
 // zig maps small negative numbers to small unsigned ones; leases and floors may be negative.
 func zig(v int64) uint64 { return uint64(v<<1) ^ uint64(v>>63) }
@@ -49,32 +43,6 @@ func wrapCorrupt(err error) error {
 	return fmt.Errorf("%w: %w", ErrCorrupt, err)
 }
 
-func appendBool(b []byte, v bool) []byte {
-	if v {
-		return append(b, 1)
-	}
-	return append(b, 0)
-}
-
-// appendSpan keeps the difference between "no upper bound" and an empty end.
-func appendSpan(b []byte, s mvcc.Span) []byte {
-	b = appendBytes(b, s.Start)
-	if s.End == nil {
-		return append(b, 0)
-	}
-	return appendBytes(append(b, 1), s.End)
-}
-
-func (d *decoder) span() mvcc.Span {
-	s := mvcc.Span{Start: d.Bytes()}
-	if d.Bool() {
-		if s.End = d.Bytes(); s.End == nil {
-			s.End = []byte{}
-		}
-	}
-	return s
-}
-
 // descriptorHasRoles is set above the 32 bits of the incarnation when each peer's role and the next replica
 // id follow the descriptor. Only configuration changes, and so only cluster level 2, produce those (V1).
 const descriptorHasRoles = 1 << 32
@@ -87,7 +55,7 @@ const descriptorRecovered = 1 << 34
 
 func appendDescriptor(b []byte, x *pdpb.Descriptor) []byte {
 	b = binary.AppendUvarint(b, uint64(x.ID))
-	b = appendSpan(b, x.Span)
+	b = pdpb.AppendSpan(b, x.Span)
 	b = binary.AppendUvarint(b, x.Epoch)
 	incarnation := uint64(x.Incarnation)
 	if x.NextReplica != 0 || slices.ContainsFunc(x.Peers, func(p pdpb.Peer) bool { return p.Role != pdpb.Voter }) {
@@ -120,7 +88,7 @@ func appendDescriptor(b []byte, x *pdpb.Descriptor) []byte {
 }
 
 func (d *decoder) descriptor() pdpb.Descriptor {
-	x := pdpb.Descriptor{ID: RegionID(d.Uvarint()), Span: d.span(), Epoch: d.Uvarint()}
+	x := pdpb.Descriptor{ID: RegionID(d.Uvarint()), Span: d.Span(), Epoch: d.Uvarint()}
 	incarnation := d.Uvarint()
 	x.Incarnation, x.AutoSplit = uint32(incarnation), incarnation&descriptorAutoSplit != 0
 	n := d.Len(2)
