@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 )
 
@@ -64,6 +65,25 @@ func (s Span) Covers(o Span) bool {
 		return true
 	}
 	return bytes.Compare(o.Start, s.Start) >= 0 && (s.End == nil || (o.End != nil && bytes.Compare(o.End, s.End) <= 0))
+}
+
+// Union sorts spans and joins those that touch or overlap, in place.
+func Union(spans []Span) []Span {
+	if len(spans) == 0 {
+		return nil
+	}
+	slices.SortFunc(spans, func(a, b Span) int { return bytes.Compare(a.Start, b.Start) })
+	out := spans[:1]
+	for _, s := range spans[1:] {
+		last := &out[len(out)-1]
+		switch {
+		case last.End != nil && bytes.Compare(s.Start, last.End) > 0:
+			out = append(out, s)
+		case last.End != nil && (s.End == nil || bytes.Compare(s.End, last.End) > 0):
+			last.End = s.End
+		}
+	}
+	return out
 }
 
 // String prints the span in one line, with its keys as by QuoteKey.

@@ -167,7 +167,7 @@ func (v *Revocation) Recheck(records LeaseRecords) error {
 
 // coversLease reports whether the locked regions hold a lease's record and its registered spans.
 func coversLease(locked []mvcc.Span, id int64, rec *regionpb.LeaseRecord) bool {
-	locked = union(locked)
+	locked = mvcc.Union(locked)
 	unlocked := func(s mvcc.Span) bool {
 		return !s.Empty() && !slices.ContainsFunc(locked, func(l mvcc.Span) bool { return l.Covers(s) })
 	}
@@ -232,24 +232,5 @@ func (v *Revocation) Records(part int) (out []regionpb.RecordEffect) {
 // LeaseSpans returns the ascending, disjoint spans in which a lease may have keys: the region of its
 // record and the registered spans (L1).
 func LeaseSpans(home mvcc.Span, rec *regionpb.LeaseRecord) []mvcc.Span {
-	return union(append([]mvcc.Span{home}, rec.Spans...))
-}
-
-// union sorts spans and joins those that touch or overlap, in place.
-func union(spans []mvcc.Span) []mvcc.Span {
-	if len(spans) == 0 {
-		return nil
-	}
-	slices.SortFunc(spans, func(a, b mvcc.Span) int { return slices.Compare(a.Start, b.Start) })
-	out := spans[:1]
-	for _, s := range spans[1:] {
-		last := &out[len(out)-1]
-		switch {
-		case last.End != nil && slices.Compare(s.Start, last.End) > 0:
-			out = append(out, s)
-		case last.End != nil && (s.End == nil || slices.Compare(s.End, last.End) > 0):
-			last.End = s.End
-		}
-	}
-	return out
+	return mvcc.Union(append([]mvcc.Span{home}, rec.Spans...))
 }

@@ -14,19 +14,7 @@ type Set []mvcc.Span
 
 // New returns the union of some spans. It reuses the slice.
 func New(spans []mvcc.Span) Set {
-	spans = slices.DeleteFunc(spans, mvcc.Span.Empty)
-	slices.SortFunc(spans, func(a, b mvcc.Span) int { return bytes.Compare(a.Start, b.Start) })
-	set := spans[:0]
-	for _, span := range spans {
-		last := len(set) - 1
-		switch {
-		case last < 0 || set[last].End != nil && bytes.Compare(set[last].End, span.Start) < 0:
-			set = append(set, span)
-		case !set[last].Covers(span):
-			set[last].End = span.End
-		}
-	}
-	return set
+	return mvcc.Union(slices.DeleteFunc(spans, mvcc.Span.Empty))
 }
 
 // floor returns the last span that begins at or before a key.
