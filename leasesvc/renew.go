@@ -137,6 +137,5 @@ func (s *Service) answerLocked(q request) (a answer) {
 }
 
 func isCode(err error, code regionpb.Code) bool {
-	var re *regionpb.Error
-	return errors.As(err, &re) && re.Code == code
+	return errors.Is(err, regionpb.ErrorOf(code))
 }

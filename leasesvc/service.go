@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"braid/internal/backoff"
 	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -125,9 +126,7 @@ type Service struct {
 
 // NewService starts a service. It has no timers until a region is led here.
 func NewService(cfg Config) *Service {
-	if cfg.Workers <= 0 {
-		cfg.Workers = 256
-	}
+	cfg.Workers = cmp.Or(cfg.Workers, 256)
 	cfg.Options.Probes = cfg.Prober != nil
 	s := &Service{cfg: cfg, origin: time.Now()}
 	s.ctx, s.stop = context.WithCancel(context.Background())
@@ -356,12 +355,7 @@ func (s *Service) work() {
 func (s *Service) pauseLocked(d time.Duration) {
 	s.mu.pausing = true
 	s.mu.Unlock()
-	t := time.NewTimer(d)
-	select {
-	case <-t.C:
-	case <-s.ctx.Done():
-		t.Stop()
-	}
+	_ = backoff.Sleep(s.ctx, d) // the caller notices that the service has closed
 	s.mu.Lock()
 	s.mu.pausing = false
 }
@@ -451,15 +445,6 @@ func (s *Service) TimeToLive(ctx context.Context, id int64, keys bool) (Info, mv
 			return Info{TTL: rec.TTL, Remaining: time.Duration(left), Keys: attached}, rev, nil
 		}
 	}
-}
-
-// Keys returns the keys of a lease. Unlike TimeToLive, it does not wait for the leader that keeps its time.
-func (s *Service) Keys(ctx context.Context, id int64) ([][]byte, error) {
-	rec, keys, _, err := s.cfg.Store.LeaseLook(ctx, id, true)
-	if err == nil && rec == nil {
-		err = ErrNotFound
-	}
-	return keys, err
 }
 
 // List returns the ids of all leases: first those whose time is kept here, by how long they have

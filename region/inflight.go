@@ -1,6 +1,7 @@
 package region
 
 import (
+	"slices"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -69,37 +70,28 @@ func (f *inflight) take(index uint64) (at *proposal, passed []*proposal) {
 
 // below removes and returns the proposals below index.
 func (f *inflight) below(index uint64) []*proposal {
-	n := 0
-	for n < len(f.list) && f.list[n].index < index {
-		n++
-	}
-	return f.remove(0, n)
+	return f.removeWhile(func(p *proposal) bool { return p.index < index })
 }
 
 // superseded removes and returns the proposals that can no longer be committed, once an entry of a term has been
 // applied: terms never fall along a log.
 func (f *inflight) superseded(term uint64) []*proposal {
-	n := 0
-	for n < len(f.list) && f.list[n].term < term {
-		n++
-	}
-	return f.remove(0, n)
+	return f.removeWhile(func(p *proposal) bool { return p.term < term })
 }
 
-func (f *inflight) remove(i, j int) []*proposal {
-	if i == j {
-		return nil
+// removeWhile removes and returns the oldest proposals, up to the first that does not match.
+func (f *inflight) removeWhile(matches func(*proposal) bool) []*proposal {
+	n := 0
+	for ; n < len(f.list) && matches(f.list[n]); n++ {
+		f.bytes -= f.list[n].bytes
 	}
-	out := append([]*proposal(nil), f.list[i:j]...)
-	f.list = append(f.list[:i], f.list[j:]...)
-	for _, p := range out {
-		f.bytes -= p.bytes
-	}
+	out := append([]*proposal(nil), f.list[:n]...)
+	f.list = slices.Delete(f.list, 0, n)
 	return out
 }
 
 // drain removes everything.
-func (f *inflight) drain() []*proposal { return f.remove(0, len(f.list)) }
+func (f *inflight) drain() []*proposal { return f.removeWhile(func(*proposal) bool { return true }) }
 
 // answer is a reply that waits for its batch to be visible.
 type answer struct {

@@ -63,7 +63,7 @@ func (r *Replica) source(pinned PinnedState) (*snapshotSource, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &snapshotSource{group: uint64(r.id), pos: p, conf: conf, pinned: pinned}, nil
+	return &snapshotSource{pos: p, conf: conf, pinned: pinned}, nil
 }
 
 // ConfState is the raft configuration of a position: the recorded one, else the descriptor's.
@@ -79,7 +79,6 @@ func ConfState(p *Position) (*raftpb.ConfState, error) {
 }
 
 type snapshotSource struct {
-	group  uint64
 	pos    Position
 	conf   *raftpb.ConfState
 	pinned PinnedState

@@ -8,7 +8,6 @@ package host
 
 import (
 	"bytes"
-	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,7 +17,6 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region"
-	"braid/region/regionpb"
 )
 
 // Host holds the replicas of one store.
@@ -83,15 +81,6 @@ func (h *Host) All() []*Replica {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	return slices.Clone(h.mu.sorted)
-}
-
-// Await waits until the local replica of a region is complete through a cut.
-func (h *Host) Await(ctx context.Context, id pdpb.RegionID, cut pdpb.Cut) error {
-	r := h.Get(id)
-	if r == nil {
-		return regionpb.ErrorOf(regionpb.RegionNotFound)
-	}
-	return r.AwaitCut(ctx, cut)
 }
 
 // Busy reports whether a step function has replica lifecycle work left.
