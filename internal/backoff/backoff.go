@@ -24,9 +24,11 @@ func (s *Series) Wait(ctx context.Context) error { return Sleep(ctx, s.Next()) }
 
 // Sleep waits for d. It fails if ctx ends first, or has ended.
 func Sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
+	if d > 0 {
+		select {
+		case <-time.After(d):
+		case <-ctx.Done():
+		}
 	}
 	return ctx.Err()
 }

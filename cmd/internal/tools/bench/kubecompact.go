@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/internal/backoff"
 )
 
 const (
@@ -115,7 +117,7 @@ func (t *trial) watchGC(ctx context.Context) (stop func()) {
 
 func (t *trial) awaitGC(ctx context.Context) error {
 	o := &t.opts
-	if err := Pause(ctx, o.WarmUp-gcPoll-t.now()); err != nil {
+	if err := backoff.Sleep(ctx, o.WarmUp-gcPoll-t.now()); err != nil {
 		return err
 	}
 	before, err := o.GCPasses(ctx)
@@ -123,7 +125,7 @@ func (t *trial) awaitGC(ctx context.Context) error {
 		return err
 	}
 	// Polling takes the servers' CPU, so it begins only near the end.
-	for wait := o.WarmUp + o.Duration - gcPoll - t.now(); Pause(ctx, wait) == nil; wait = gcPoll {
+	for wait := o.WarmUp + o.Duration - gcPoll - t.now(); backoff.Sleep(ctx, wait) == nil; wait = gcPoll {
 		passes, err := o.GCPasses(ctx)
 		if err != nil {
 			return err

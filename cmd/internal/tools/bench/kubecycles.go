@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+
+	"braid/internal/backoff"
 )
 
 const (
@@ -206,7 +208,7 @@ func (r *cycleRun) observe(ctx context.Context, t *trial) (stop func()) {
 	running, cancel := context.WithCancel(ctx)
 	var observer sync.WaitGroup
 	observer.Go(func() {
-		for wait := t.opts.WarmUp - t.now(); Pause(running, wait) == nil; wait = observeInterval {
+		for wait := t.opts.WarmUp - t.now(); backoff.Sleep(running, wait) == nil; wait = observeInterval {
 			look()
 		}
 	})

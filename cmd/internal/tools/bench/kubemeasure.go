@@ -8,6 +8,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/internal/backoff"
 )
 
 // progressPeriod is how often an API server requests progress while a read waits for its cache.
@@ -117,7 +119,7 @@ func (t *trial) observeOpenLoop(ctx context.Context) (wait func() error) {
 		return func() error { return nil }
 	}
 	at := func(due time.Duration, tell func() error) error {
-		err := Pause(ctx, due-t.now())
+		err := backoff.Sleep(ctx, due-t.now())
 		if err != nil {
 			return err
 		}
@@ -136,7 +138,7 @@ func (t *trial) observeOpenLoop(ctx context.Context) (wait func() error) {
 
 func (t *trial) observeClock(ctx context.Context) error {
 	observe := t.checked.observe
-	if err := Pause(ctx, t.opts.WarmUp); err != nil {
+	if err := backoff.Sleep(ctx, t.opts.WarmUp); err != nil {
 		return err
 	}
 	for observe.Warm != nil {
@@ -147,7 +149,7 @@ func (t *trial) observeClock(ctx context.Context) error {
 		if warm {
 			break
 		}
-		if err := Pause(ctx, time.Second); err != nil {
+		if err := backoff.Sleep(ctx, time.Second); err != nil {
 			return err
 		}
 	}
@@ -157,7 +159,7 @@ func (t *trial) observeClock(ctx context.Context) error {
 		}
 	}
 	t.postponed.Store(int64(t.now() - t.opts.WarmUp))
-	if err := Pause(ctx, t.opts.Duration); err != nil || observe.End == nil {
+	if err := backoff.Sleep(ctx, t.opts.Duration); err != nil || observe.End == nil {
 		return err
 	}
 	return observe.End()
@@ -188,7 +190,7 @@ func (c *checkedRun) check(ctx context.Context, timeout time.Duration) {
 func (t *trial) receiveChecked(ctx context.Context, w kubeWatch) {
 	for {
 		err := t.receiveRequesting(ctx, w)
-		for transient(err) && Pause(ctx, resumePause) == nil {
+		for transient(err) && backoff.Sleep(ctx, resumePause) == nil {
 			t.fail("watch: " + errorText(err))
 			w.from = max(w.from, t.checked.ledgers[w.kind][w.watcher].reached()+1)
 			err = t.openWatch(ctx, &w)
@@ -211,7 +213,7 @@ func (t *trial) receiveRequesting(ctx context.Context, w kubeWatch) error {
 	failed := make(chan error, 1)
 	go func() { failed <- t.receive(w) }()
 	request := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
-	for Pause(ctx, progressPeriod) == nil {
+	for backoff.Sleep(ctx, progressPeriod) == nil {
 		// A store may ignore a request, so the wait counts from the first one that is unanswered.
 		t.checked.progress[w.watcher].CompareAndSwap(nil, &progressRequest{revision: t.revision.Load(), since: t.now()})
 		if w.stream.Send(request) != nil {

@@ -15,6 +15,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+
+	"braid/internal/backoff"
 )
 
 // anySize lifts gRPC's limit on responses.
@@ -240,7 +242,7 @@ func (t *trial) awaitEvents(ctx context.Context) {
 	for r := range resourceCount {
 		for server := range t.opts.watchers(r) {
 			for t.delivered[r][server].Load() < t.written[r].Load() {
-				if t.abandoned() || Pause(ctx, 5*time.Millisecond) != nil {
+				if t.abandoned() || backoff.Sleep(ctx, 5*time.Millisecond) != nil {
 					return
 				}
 				if t.now() > deadline {

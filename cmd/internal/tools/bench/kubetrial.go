@@ -11,6 +11,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/internal/backoff"
 )
 
 const (
@@ -245,7 +247,7 @@ func (t *trial) dispatch(ctx context.Context, sources []*source, queue chan<- jo
 	for !t.abandoned() {
 		first := earliest(sources)
 		due := min(first.next(), reported+progressInterval, end)
-		if Pause(ctx, due-t.now()) != nil || due == end && !t.collecting.Load() {
+		if backoff.Sleep(ctx, due-t.now()) != nil || due == end && !t.collecting.Load() {
 			break
 		}
 		if due == end {

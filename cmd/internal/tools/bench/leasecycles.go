@@ -11,6 +11,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/internal/backoff"
 )
 
 const (
@@ -166,7 +168,7 @@ func (w *leaseCycles) awaitOverdue(ctx context.Context, c *client) error {
 func (w *leaseCycles) check(ctx context.Context) error {
 	for _, k := range slices.Concat(w.held...) {
 		for !k.isGone() {
-			if Pause(ctx, expiryPoll) != nil {
+			if backoff.Sleep(ctx, expiryPoll) != nil {
 				w.verdict.violate("%q was not deleted %s after its lease was due", k.key, time.Since(k.due).Round(time.Second))
 				return w.verdict.err()
 			}

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -45,39 +46,20 @@ const (
 
 // Defaults fills in what was left zero.
 func (l *Load) Defaults() {
-	def := func(v *int64, d int64) {
-		if *v == 0 {
-			*v = d
-		}
-	}
-	def(&l.Keys.Space, 100_000)
-	def(&l.RangeKeys, 1000)
-	def(&l.Page, 500)
-	def(&l.LeaseTTL, 60)
-	if l.Keys.Size == 0 {
-		l.Keys.Size = 16
-	}
-	if l.Keys.Dist.Kind == "" {
-		l.Keys.Dist.Kind = Uniform
-	}
-	if l.ValueSize == 0 {
-		l.ValueSize = 256
-	}
-	if l.TxnKeys == 0 {
-		l.TxnKeys = 10
-	}
-	if l.TxnParts == 0 {
-		l.TxnParts = 1
-	}
-	if l.WatchParts == 0 {
-		l.WatchParts = 1
-	}
+	l.Keys.Space = cmp.Or(l.Keys.Space, 100_000)
+	l.RangeKeys = cmp.Or(l.RangeKeys, 1000)
+	l.Page = cmp.Or(l.Page, 500)
+	l.LeaseTTL = cmp.Or(l.LeaseTTL, 60)
+	l.Keys.Size = cmp.Or(l.Keys.Size, 16)
+	l.Keys.Dist.Kind = cmp.Or(l.Keys.Dist.Kind, Uniform)
+	l.ValueSize = cmp.Or(l.ValueSize, 256)
+	l.TxnKeys = cmp.Or(l.TxnKeys, 10)
+	l.TxnParts = cmp.Or(l.TxnParts, 1)
+	l.WatchParts = cmp.Or(l.WatchParts, 1)
 	if l.Workload != nil {
 		l.Mix = []Share{{"put", 1}} // one share, whose kind Run replaces
 	}
-	if l.Name == "" {
-		l.Name = formatMix(l.Mix)
-	}
+	l.Name = cmp.Or(l.Name, formatMix(l.Mix))
 }
 
 // Validate says what is wrong with the load.

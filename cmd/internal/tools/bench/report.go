@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -194,10 +195,7 @@ func (r *Report) Print(w io.Writer) error {
 	}
 	fmt.Fprintln(w, "\nerrors:")
 	texts := slices.SortedFunc(maps.Keys(r.Errors), func(a, b string) int {
-		if r.Errors[a] != r.Errors[b] {
-			return int(min(max(r.Errors[b]-r.Errors[a], -1), 1))
-		}
-		return strings.Compare(a, b)
+		return cmp.Or(cmp.Compare(r.Errors[b], r.Errors[a]), strings.Compare(a, b))
 	})
 	for _, text := range texts {
 		if _, err := fmt.Fprintf(w, "%8d  %s\n", r.Errors[text], text); err != nil {

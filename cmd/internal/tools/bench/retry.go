@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"braid/internal/backoff"
 )
 
 // retryFor bounds a request together with its retries.
@@ -20,7 +22,7 @@ func Retry(ctx context.Context, failed *atomic.Int64, send func(context.Context)
 	defer cancel()
 	for {
 		err := send(ctx)
-		if err == nil || !transient(err) || Pause(ctx, 100*time.Millisecond) != nil {
+		if err == nil || !transient(err) || backoff.Sleep(ctx, 100*time.Millisecond) != nil {
 			return err
 		}
 		failed.Add(1)

@@ -7,6 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/internal/backoff"
 )
 
 // resumePause precedes the reopening of a watch stream that became unavailable.
@@ -41,7 +43,7 @@ func (r *run) watchRanges(ctx context.Context, watches []*rangeWatch, v *verdict
 		s.conn, s.created = r.conns[i], created
 		r.background.Go(func() {
 			err := s.receive(ctx)
-			for transient(err) && Pause(ctx, resumePause) == nil {
+			for transient(err) && backoff.Sleep(ctx, resumePause) == nil {
 				r.rec.add(i, outcome{ended: true, err: "watch: " + errorText(err)})
 				err = s.receive(ctx)
 			}

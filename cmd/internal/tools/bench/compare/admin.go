@@ -13,6 +13,7 @@ import (
 	"braid/cmd/internal/server/admin"
 	"braid/cmd/internal/tools/bench"
 	"braid/cmd/internal/tools/cluster"
+	"braid/internal/backoff"
 )
 
 const (
@@ -163,7 +164,7 @@ func (s *servers) awaitScheduler(ctx context.Context, quiet, limit time.Duration
 		if err != nil || watch.finished(st, time.Now()) {
 			return err
 		}
-		if err := bench.Pause(ctx, 500*time.Millisecond); err != nil {
+		if err := backoff.Sleep(ctx, 500*time.Millisecond); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/internal/backoff"
 )
 
 func capacitySuite() suite {
@@ -29,7 +30,7 @@ func regionPerKey(p params) []string { return splitAt(p.regionKeys().Splits(p.Re
 
 // idleCost measures the servers during a pause.
 func (s *servers) idleCost(ctx context.Context, d time.Duration) (cost, error) {
-	return s.costOf(func() error { return bench.Pause(ctx, d) })
+	return s.costOf(func() error { return backoff.Sleep(ctx, d) })
 }
 
 // recovery kills all nodes, and measures the time until they are ready and until check has passed.
@@ -111,7 +112,7 @@ func (s *side) idlePhase(ctx context.Context, running *servers) ([]value, error)
 	if bench.CloseAll(conns); err != nil {
 		return nil, err
 	}
-	if err := bench.Pause(ctx, s.Settle); err != nil {
+	if err := backoff.Sleep(ctx, s.Settle); err != nil {
 		return nil, err
 	}
 	const sent = "braid_raftstore_messages_sent_total"

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/internal/backoff"
 )
 
 // Failover is the suite that measures the pause after the leader's process is killed.
@@ -41,7 +42,7 @@ func failover(ctx context.Context, s *side) ([]value, error) {
 	if s.nodes < 3 {
 		return nil, errors.New("a failover needs at least 3 nodes")
 	}
-	if err := bench.Pause(ctx, failoverSettle); err != nil {
+	if err := backoff.Sleep(ctx, failoverSettle); err != nil {
 		return nil, err
 	}
 	conns, err := s.dial(ctx, s.nodes)

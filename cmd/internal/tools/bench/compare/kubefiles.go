@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"braid/cmd/internal/tools/bench"
 	"braid/cmd/internal/tools/bench/memlock"
+	"braid/internal/backoff"
 )
 
 // filesPoll is also the longest time for which a lock holds a deleted file's space.
@@ -50,7 +50,7 @@ func watchFiles(dir string) *fileWatch {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &fileWatch{tree: memlock.New(dir, isDataFile), cancel: cancel}
 	w.running.Go(func() {
-		for ok := true; ok; ok = bench.Pause(ctx, filesPoll) == nil {
+		for ok := true; ok; ok = backoff.Sleep(ctx, filesPoll) == nil {
 			w.update()
 		}
 	})

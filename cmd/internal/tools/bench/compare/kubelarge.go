@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/internal/backoff"
 )
 
 // KubeLarge is the suite of one large store. cmd/tests/bench/README.md describes its method.
@@ -228,7 +229,7 @@ func (s *servers) guardDisk(ctx context.Context, least int64, work func(context.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	guard.Go(func() {
-		for ok := true; ok; ok = bench.Pause(ctx, time.Second) == nil {
+		for ok := true; ok; ok = backoff.Sleep(ctx, time.Second) == nil {
 			if free, err := freeBytes(s.dir); err != nil {
 				cancel(err)
 			} else if free < least {

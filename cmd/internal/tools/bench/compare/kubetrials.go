@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/internal/backoff"
 )
 
 // Kubernetes is the suite of trials with fixed sizes, each on a new cluster. docs/bench/README.md describes its method.
@@ -95,7 +96,7 @@ func awaitWALPurge(ctx context.Context, s *side) error {
 				s.note(fmt.Sprintf("warning: %s still has %d WAL files, and may delete them during the trial", n.Name, len(files)))
 				break
 			}
-			if err := bench.Pause(ctx, filesPoll); err != nil {
+			if err := backoff.Sleep(ctx, filesPoll); err != nil {
 				return err
 			}
 		}

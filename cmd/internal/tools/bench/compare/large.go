@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/internal/backoff"
 )
 
 const (
@@ -73,7 +74,7 @@ func (f *filler) fill(ctx context.Context) ([]value, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	reporter.Go(func() {
-		for bench.Pause(ctx, 15*time.Second) == nil {
+		for backoff.Sleep(ctx, 15*time.Second) == nil {
 			line := fmt.Sprintf("%.2f of %g GiB, %d failed requests", float64(f.written.Load())*float64(f.ValueSize)/gib, f.GiB, f.failed.Load())
 			if err := f.lastErr.Swap(nil); err != nil {
 				line += fmt.Sprintf(", most recently: %v", *err)
@@ -89,7 +90,7 @@ func (f *filler) fill(ctx context.Context) ([]value, error) {
 	if err := f.bulk(ctx); err != nil {
 		return nil, err
 	}
-	if err := bench.Pause(ctx, f.Settle); err != nil {
+	if err := backoff.Sleep(ctx, f.Settle); err != nil {
 		return nil, err
 	}
 	last, err := f.measure(ctx, f.total-f.window)

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
+
 	"braid/cmd/internal/tools/bench"
 	"braid/cmd/internal/tools/bench/render"
 )
@@ -211,12 +213,7 @@ func (t *Table) Page(w io.Writer, path, picture string) error {
 	return errors.Join(err, render.Markdown(w, t))
 }
 
-func nodesText(n int) string {
-	if n == 1 {
-		return "1 node"
-	}
-	return fmt.Sprintf("%d nodes", n)
-}
+func nodesText(n int) string { return english.Plural(n, "node", "") }
 
 // Plot draws the advantage over etcd, or over the other systems when etcd was not measured.
 func (t *Table) Plot(w io.Writer) error {

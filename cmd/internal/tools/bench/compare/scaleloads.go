@@ -118,11 +118,11 @@ var scaleGroups = []scaleGroup{
 		kubeLoad("kubernetes-large-pods", false, 30, largePodsSteadyRate),
 	}},
 	{loads: []scaleLoad{
-		{name: "lease-revoke", request: "lease", reference: loadBarePut, clientShare: 4, send: sendRevoked},
+		{name: "lease-revoke", request: "lease", reference: loadBarePut, clientShare: 4, send: sendLoad(revokedLeases)},
 		{name: "lease-expire", request: "lease", reference: loadBarePut, clientShare: 6, send: sendExpiring, warmUp: expiringTTL * time.Second},
 	}},
 	{fill: fillWith(listedKeys), loads: []scaleLoad{
-		{name: "list", request: "page", reference: loadBareGet, clientShare: 30, send: sendLists},
+		{name: "list", request: "page", reference: loadBareGet, clientShare: 30, send: sendLoad(lists)},
 	}},
 }
 
@@ -180,11 +180,16 @@ func (t *scaleRun) send(ctx context.Context, load bench.Load, run bench.Options,
 	return scaleSample{requests: rep.Kind(load.Name), failed: rep.Failed(), errors: rep.Errors}, rep, nil
 }
 
-func sendMix(kind string, keys func(*ScaleOptions) *bench.Keys) scaleSender {
+// sendLoad describes the load anew for each run, because a workload serves only one.
+func sendLoad(load func(*ScaleOptions) bench.Load) scaleSender {
 	return func(t *scaleRun, ctx context.Context, run bench.Options, observe bench.Observer) (scaleSample, error) {
-		sample, _, err := t.send(ctx, keyLoad(kind, keys(t.opts)), run, observe)
+		sample, _, err := t.send(ctx, load(t.opts), run, observe)
 		return sample, err
 	}
+}
+
+func sendMix(kind string, keys func(*ScaleOptions) *bench.Keys) scaleSender {
+	return sendLoad(func(o *ScaleOptions) bench.Load { return keyLoad(kind, keys(o)) })
 }
 
 func workload(w bench.Workload, keys *bench.Keys, ttl int64) bench.Load {
@@ -192,16 +197,12 @@ func workload(w bench.Workload, keys *bench.Keys, ttl int64) bench.Load {
 }
 
 func watchedLoad(name string, watch func(int) bench.Workload, watches int) scaleLoad {
-	send := func(t *scaleRun, ctx context.Context, run bench.Options, observe bench.Observer) (scaleSample, error) {
-		sample, _, err := t.send(ctx, workload(watch(watches), writtenKeys(t.opts), 0), run, observe)
-		return sample, err
-	}
+	send := sendLoad(func(o *ScaleOptions) bench.Load { return workload(watch(watches), writtenKeys(o), 0) })
 	return scaleLoad{name: name, request: "put", reference: loadBarePut, clientShare: 1, send: send}
 }
 
-func sendRevoked(t *scaleRun, ctx context.Context, run bench.Options, observe bench.Observer) (scaleSample, error) {
-	sample, _, err := t.send(ctx, workload(bench.RevokedLeases(), writtenKeys(t.opts), revokedTTL), run, observe)
-	return sample, err
+func revokedLeases(o *ScaleOptions) bench.Load {
+	return workload(bench.RevokedLeases(), writtenKeys(o), revokedTTL)
 }
 
 // sendExpiring counts no more leases than expired in the measured time.
@@ -216,10 +217,7 @@ func sendExpiring(t *scaleRun, ctx context.Context, run bench.Options, observe b
 	return sample, nil
 }
 
-func sendLists(t *scaleRun, ctx context.Context, run bench.Options, observe bench.Observer) (scaleSample, error) {
-	sample, _, err := t.send(ctx, workload(bench.PagedLists(), listedKeys(t.opts), 0), run, observe)
-	return sample, err
-}
+func lists(o *ScaleOptions) bench.Load { return workload(bench.PagedLists(), listedKeys(o), 0) }
 
 // fillKubernetes creates a control plane with one pod per node. It compacts once in each measured time, so that the
 // store stops growing and every sample has the same work.

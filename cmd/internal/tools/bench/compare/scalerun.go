@@ -12,6 +12,7 @@ import (
 
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/tools/bench"
+	"braid/internal/backoff"
 )
 
 const (
@@ -94,13 +95,13 @@ func (t *scaleRun) splitRegions(ctx context.Context, keys []string) error {
 func (t *scaleRun) measureIdle(ctx context.Context) error {
 	t.note(fmt.Sprintf("measuring without load for %s", t.opts.Settle+t.opts.Duration))
 	m := &scaleMeter{servers: t.servers}
-	if err := bench.Pause(ctx, t.opts.Settle); err != nil {
+	if err := backoff.Sleep(ctx, t.opts.Settle); err != nil {
 		return err
 	}
 	if err := m.begin(ctx); err != nil {
 		return err
 	}
-	if err := bench.Pause(ctx, t.opts.Duration); err != nil {
+	if err := backoff.Sleep(ctx, t.opts.Duration); err != nil {
 		return err
 	}
 	if err := cmp.Or(m.end(ctx), ctx.Err()); err != nil {

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -136,10 +137,7 @@ func (r *Row) addReads(system string, reads deviceReads) {
 // sort puts rows into the order of the suite; rows of a stage stay as they are.
 func (t *Table) sort(stages []string) {
 	slices.SortStableFunc(t.Rows, func(a, b *Row) int {
-		if a.Nodes != b.Nodes {
-			return b.Nodes - a.Nodes
-		}
-		return slices.Index(stages, a.Stage) - slices.Index(stages, b.Stage)
+		return cmp.Or(b.Nodes-a.Nodes, slices.Index(stages, a.Stage)-slices.Index(stages, b.Stage))
 	})
 }
 

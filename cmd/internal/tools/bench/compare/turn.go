@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/internal/backoff"
 )
 
 // longSettle multiplies the wait for background work that would otherwise fall into another system's turn.
@@ -92,7 +93,7 @@ func (s *servers) awaitIdle(ctx context.Context, limit time.Duration, clusters i
 			return err
 		}
 		last = used
-		if err := bench.Pause(ctx, interval); err != nil {
+		if err := backoff.Sleep(ctx, interval); err != nil {
 			return err
 		}
 	}

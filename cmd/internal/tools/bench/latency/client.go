@@ -15,7 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/internal/tools/bench"
+	"braid/internal/backoff"
 )
 
 // Operation is a kind of request.
@@ -122,7 +122,7 @@ func (c *client) round(ctx context.Context, withLease bool) {
 
 // timed records one request, and returns when it was sent and whether it succeeded.
 func (c *client) timed(ctx context.Context, op Operation, send func(context.Context) error) (began time.Time, ok bool) {
-	if bench.Pause(ctx, c.rest) != nil {
+	if backoff.Sleep(ctx, c.rest) != nil {
 		return began, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/tools/bench"
+	"braid/internal/backoff"
 )
 
 const (
@@ -132,7 +133,7 @@ func (l Load) Puts(ctx context.Context, warmUp, duration time.Duration) ([]Timin
 	var at time.Duration
 	for n := 0; at < warmUp+duration; n++ {
 		due := began.Add(at)
-		if bench.Pause(ctx, time.Until(due)) != nil {
+		if backoff.Sleep(ctx, time.Until(due)) != nil {
 			break
 		}
 		l.Progress(bench.Progress{Phase: "puts", Done: float64(at) / float64(warmUp+duration)})
