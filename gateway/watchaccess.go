@@ -5,12 +5,12 @@ import (
 	"math"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/internal/backoff"
 	"braid/pd/pdpb"
 	"braid/router"
 )
@@ -103,10 +103,8 @@ func (a *watchAccess) confirmAll(ctx context.Context, batch *grantBatch) {
 func (a *watchAccess) confirm(ctx context.Context, batch *grantBatch) error {
 	fence, err := a.s.cfg.Auth.ConfirmedFence(ctx)
 	for ; err != nil; fence, err = a.s.cfg.Auth.ConfirmedFence(ctx) { // overload, typically
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(a.s.cfg.ElectionTimeout / 10):
+		if err := backoff.Sleep(ctx, a.s.cfg.ElectionTimeout/10); err != nil {
+			return err
 		}
 	}
 	for _, g := range batch.grants {

@@ -40,24 +40,13 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	def := func(v *time.Duration, d time.Duration) {
-		if *v <= 0 {
-			*v = d
-		}
-	}
-	def(&o.Extend, time.Second)
-	def(&o.CheckpointEvery, 5*time.Minute)
-	def(&o.RetryAfter, 500*time.Millisecond)
-	def(&o.RetryMax, 30*time.Second)
-	if o.EndingMax <= 0 {
-		o.EndingMax = 1024
-	}
-	if o.SortMax <= 0 {
-		o.SortMax = 8192
-	}
-	if o.RecordingMax <= 0 {
-		o.RecordingMax = 4096
-	}
+	o.Extend = cmp.Or(o.Extend, time.Second)
+	o.CheckpointEvery = cmp.Or(o.CheckpointEvery, 5*time.Minute)
+	o.RetryAfter = cmp.Or(o.RetryAfter, 500*time.Millisecond)
+	o.RetryMax = cmp.Or(o.RetryMax, 30*time.Second)
+	o.EndingMax = cmp.Or(o.EndingMax, 1024)
+	o.SortMax = cmp.Or(o.SortMax, 8192)
+	o.RecordingMax = cmp.Or(o.RecordingMax, 4096)
 	return o
 }
 

@@ -2,6 +2,8 @@ package leasesvc
 
 import (
 	"time"
+
+	"braid/internal/backoff"
 )
 
 // A holder cannot renew while pd has no quorum, although the region of its lease may keep its leader: a keep-alive
@@ -106,9 +108,7 @@ func (s *Service) probe() {
 	s.goLocked(func() {
 		term, err := s.cfg.Prober.Probe(s.ctx)
 		for ; err != nil; term, err = s.cfg.Prober.Probe(s.ctx) {
-			select {
-			case <-time.After(pauseMax):
-			case <-s.ctx.Done():
+			if backoff.Sleep(s.ctx, pauseMax) != nil {
 				return
 			}
 		}

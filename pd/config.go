@@ -1,6 +1,7 @@
 package pd
 
 import (
+	"cmp"
 	"time"
 
 	"braid/internal/raftid"
@@ -56,21 +57,14 @@ type Limits struct {
 }
 
 func (l *Limits) setDefaults() {
-	def := func(p *int, v int) {
-		if *p == 0 {
-			*p = v
-		}
-	}
-	def(&l.ReportsMax, 131072)
-	def(&l.ReadsMax, 65536)
-	def(&l.ProposalsMax, 4096)
-	def(&l.StreamReqsMax, 4096)
-	def(&l.EarlyPauseTicks, 20)
-	for p, v := range map[*uint64]uint64{&l.ApplyBytesMax: 4 << 20, &l.CheckpointEvery: 10000, &l.CheckpointBytes: 16 << 20} {
-		if *p == 0 {
-			*p = v
-		}
-	}
+	l.ReportsMax = cmp.Or(l.ReportsMax, 131072)
+	l.ReadsMax = cmp.Or(l.ReadsMax, 65536)
+	l.ProposalsMax = cmp.Or(l.ProposalsMax, 4096)
+	l.StreamReqsMax = cmp.Or(l.StreamReqsMax, 4096)
+	l.EarlyPauseTicks = cmp.Or(l.EarlyPauseTicks, 20)
+	l.ApplyBytesMax = cmp.Or(l.ApplyBytesMax, 4<<20)
+	l.CheckpointEvery = cmp.Or(l.CheckpointEvery, 10000)
+	l.CheckpointBytes = cmp.Or(l.CheckpointBytes, 16<<20)
 }
 
 // Config is what a Replica needs. Only Store and Wake are required.

@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -99,26 +100,16 @@ func (c *GroupConfig) setDefaults() error {
 	if c.Replica == 0 {
 		return errors.New("raftstore: a group needs a replica id")
 	}
-	def := func(v *int, d int) {
-		if *v == 0 {
-			*v = d
-		}
-	}
-	def(&c.ElectionTicks, 10)
-	def(&c.HeartbeatTicks, 1)
-	def(&c.QuiesceTicks, c.ElectionTicks)
-	def(&c.MaxInflightMessages, 256)
-	def(&c.KeepEntries, 256)
-	def(&c.KeepForFollowers, 32768)
-	def64 := func(v *uint64, d uint64) {
-		if *v == 0 {
-			*v = d
-		}
-	}
-	def64(&c.MaxMessageBytes, 512<<10)
-	def64(&c.MaxInflightBytes, max(16<<20, c.MaxMessageBytes))
-	def64(&c.MaxUncommittedBytes, 64<<20)
-	def64(&c.KeepForSnapshotBytes, 1<<30)
+	c.ElectionTicks = cmp.Or(c.ElectionTicks, 10)
+	c.HeartbeatTicks = cmp.Or(c.HeartbeatTicks, 1)
+	c.QuiesceTicks = cmp.Or(c.QuiesceTicks, c.ElectionTicks)
+	c.MaxInflightMessages = cmp.Or(c.MaxInflightMessages, 256)
+	c.KeepEntries = cmp.Or(c.KeepEntries, 256)
+	c.KeepForFollowers = cmp.Or(c.KeepForFollowers, 32768)
+	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 512<<10)
+	c.MaxInflightBytes = cmp.Or(c.MaxInflightBytes, max(16<<20, c.MaxMessageBytes))
+	c.MaxUncommittedBytes = cmp.Or(c.MaxUncommittedBytes, 64<<20)
+	c.KeepForSnapshotBytes = cmp.Or(c.KeepForSnapshotBytes, 1<<30)
 	if c.Logger == nil {
 		c.Logger = silentLogger
 	}

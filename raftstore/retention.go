@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"braid/internal/backoff"
 )
 
 // The groups of a store share retainedBytes for entries that their machines no longer need. A limit in entries alone
@@ -42,10 +44,8 @@ func (s *Store) TrimLogs(ctx context.Context) error {
 	}
 	for i, r := range replicas {
 		for r.trims.Load() == before[i] && s.replica(r.id) == r {
-			select {
-			case <-time.After(time.Millisecond):
-			case <-ctx.Done():
-				return ctx.Err()
+			if err := backoff.Sleep(ctx, time.Millisecond); err != nil {
+				return err
 			}
 		}
 	}

@@ -24,6 +24,7 @@
 package watchsvc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"braid/internal/backoff"
 	"braid/mvcc"
 )
 
@@ -136,24 +138,17 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	def := func(v *int, d int) {
-		if *v <= 0 {
-			*v = d
-		}
-	}
-	def(&o.WindowBytes, 64<<20)
-	def(&o.QueueMax, 128)
-	def(&o.QueueBytesMax, 8<<20)
-	def(&o.TotalQueueBytes, 256<<20)
-	def(&o.BatchRevisions, 1000)
-	def(&o.BatchBytes, 256<<10)
-	def(&o.ScanRevisions, 2000)
-	def(&o.ScanBytes, 1<<20)
-	def(&o.Prefetchers, min(runtime.GOMAXPROCS(0), PrefetchersMax))
-	def(&o.WatchersMax, 1_000_000)
-	if o.ProgressWait <= 0 {
-		o.ProgressWait = 80 * time.Millisecond
-	}
+	o.WindowBytes = cmp.Or(o.WindowBytes, 64<<20)
+	o.QueueMax = cmp.Or(o.QueueMax, 128)
+	o.QueueBytesMax = cmp.Or(o.QueueBytesMax, 8<<20)
+	o.TotalQueueBytes = cmp.Or(o.TotalQueueBytes, 256<<20)
+	o.BatchRevisions = cmp.Or(o.BatchRevisions, 1000)
+	o.BatchBytes = cmp.Or(o.BatchBytes, 256<<10)
+	o.ScanRevisions = cmp.Or(o.ScanRevisions, 2000)
+	o.ScanBytes = cmp.Or(o.ScanBytes, 1<<20)
+	o.Prefetchers = cmp.Or(o.Prefetchers, min(runtime.GOMAXPROCS(0), PrefetchersMax))
+	o.WatchersMax = cmp.Or(o.WatchersMax, 1_000_000)
+	o.ProgressWait = cmp.Or(o.ProgressWait, 80*time.Millisecond)
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -282,14 +277,7 @@ func NewHub(o Options) *Hub {
 const restMax = 100 * time.Millisecond
 
 func rest(ctx context.Context, took time.Duration) error {
-	timer := time.NewTimer(min(took, restMax))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return backoff.Sleep(ctx, min(took, restMax))
 }
 
 // New returns a hub that does nothing unless its owner calls Turn.
@@ -476,12 +464,8 @@ func (f *Feed) Through() mvcc.Revision {
 
 // Poke says that a source may be complete through more than before. It never blocks.
 func (h *Hub) Poke() {
-	if h.watchers.Load() == 0 {
-		return
-	}
-	select {
-	case h.wake <- struct{}{}:
-	default:
+	if h.watchers.Load() != 0 {
+		signal(h.wake)
 	}
 }
 

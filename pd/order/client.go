@@ -1,9 +1,11 @@
 package order
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -121,9 +123,7 @@ type markWaiter struct {
 
 // NewClient returns a client without a member in process; see SetMember.
 func NewClient(cfg ClientConfig) *Client {
-	if cfg.ReadsMax == 0 {
-		cfg.ReadsMax = 65536
-	}
+	cfg.ReadsMax = cmp.Or(cfg.ReadsMax, 65536)
 	return &Client{
 		cfg: cfg, core: NewClientCore(cfg.ClientOptions), sources: map[pdpb.RegionID]ReportSource{},
 		events: map[uint64]func(EventResult, error){},
@@ -168,12 +168,7 @@ func (c *Client) Unregister(id pdpb.RegionID) {
 	var waiters []*markWaiter
 	c.with(func() {
 		delete(c.sources, id)
-		for i, o := range c.order {
-			if o == id {
-				c.order = append(c.order[:i], c.order[i+1:]...)
-				break
-			}
-		}
+		c.order = slices.DeleteFunc(c.order, func(o pdpb.RegionID) bool { return o == id })
 		c.core.Unregister(id)
 		waiters = c.takeMarks(func(w *markWaiter) bool { return w.rev == 0 && w.id == id })
 	})

@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -31,20 +32,13 @@ type ClientOptions struct {
 }
 
 func (o *ClientOptions) setDefaults() {
-	def := func(d *time.Duration, v time.Duration) {
-		if *d == 0 {
-			*d = v
-		}
-	}
-	def(&o.CallTimeout, 2*time.Second)
-	def(&o.RetryAfter, 50*time.Millisecond)
-	def(&o.ResendAfter, time.Second)
-	def(&o.FollowerDelay, 250*time.Millisecond)
-	def(&o.SubscribeRetry, time.Second)
-	def(&o.StandstillAfter, 2*time.Second)
-	if o.BatchMax == 0 {
-		o.BatchMax = 8192
-	}
+	o.CallTimeout = cmp.Or(o.CallTimeout, 2*time.Second)
+	o.RetryAfter = cmp.Or(o.RetryAfter, 50*time.Millisecond)
+	o.ResendAfter = cmp.Or(o.ResendAfter, time.Second)
+	o.FollowerDelay = cmp.Or(o.FollowerDelay, 250*time.Millisecond)
+	o.SubscribeRetry = cmp.Or(o.SubscribeRetry, time.Second)
+	o.StandstillAfter = cmp.Or(o.StandstillAfter, 2*time.Second)
+	o.BatchMax = cmp.Or(o.BatchMax, 8192)
 }
 
 // Request is one message to a pd member. To may be this store itself.

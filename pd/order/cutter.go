@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"slices"
 
 	"braid/pd/pdpb"
@@ -20,15 +21,9 @@ type CutterOptions struct {
 }
 
 func (o *CutterOptions) setDefaults() {
-	if o.InFlightMax == 0 {
-		o.InFlightMax = 1
-	}
-	if o.PartsMax == 0 {
-		o.PartsMax = 32768
-	}
-	if o.SealsMax == 0 {
-		o.SealsMax = 1024
-	}
+	o.InFlightMax = cmp.Or(o.InFlightMax, 1)
+	o.PartsMax = cmp.Or(o.PartsMax, 32768)
+	o.SealsMax = cmp.Or(o.SealsMax, 1024)
 }
 
 // Cutter collects reports for pd's leader and decides when the next cut is proposed: at once

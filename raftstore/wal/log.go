@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -68,9 +69,7 @@ type Options struct {
 const SegmentBytesMin = 4 * blockBytes
 
 func (o Options) withDefaults() (Options, error) {
-	if o.FS == nil {
-		o.FS = OS
-	}
+	o.FS = cmp.Or(o.FS, OS)
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, 64<<20)
 	o.SegmentsKept = cmp.Or(o.SegmentsKept, 4)
 	o.CacheBytes = cmp.Or(o.CacheBytes, 64<<20)
@@ -78,9 +77,7 @@ func (o Options) withDefaults() (Options, error) {
 	o.BatchBytesMax = cmp.Or(o.BatchBytesMax, 4<<20)
 	o.HoldGroup = cmp.Or(o.HoldGroup, raftid.PDGroup)
 	o.HoldMax = cmp.Or(o.HoldMax, 500*time.Microsecond)
-	if o.Logger == nil {
-		o.Logger = zap.NewNop()
-	}
+	o.Logger = cmp.Or(o.Logger, zap.NewNop())
 	if o.OnFatal == nil {
 		o.OnFatal = func(error) {}
 	}
@@ -255,10 +252,7 @@ func (l *Log) Empty() bool {
 // allGroups returns every group in order of id.
 func (l *Log) allGroups() []*GroupLog {
 	l.groupsMu.RLock()
-	out := make([]*GroupLog, 0, len(l.groups))
-	for _, g := range l.groups {
-		out = append(out, g)
-	}
+	out := slices.Collect(maps.Values(l.groups))
 	l.groupsMu.RUnlock()
 	slices.SortFunc(out, func(a, b *GroupLog) int { return cmp.Compare(a.id, b.id) })
 	return out

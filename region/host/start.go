@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,9 +17,7 @@ import (
 
 // Start starts the replicas whose positions the engine holds, and resumes interrupted removals. It is called once.
 func (h *Host) Start(cfg Config) error {
-	if cfg.Logger == nil {
-		cfg.Logger = zap.NewNop()
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
 	if cfg.Wake == nil {
 		cfg.Wake = func(Task) {}
 	}

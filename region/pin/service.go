@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/backoff"
 	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/region/pin/pinpb"
@@ -82,9 +83,7 @@ func (s *Service) AwaitWatchers(ctx context.Context, floor mvcc.Revision, patien
 	defer cancel()
 	needs := func(r Report) bool { return r.Watched > 0 && r.Watched < floor }
 	for floor > s.Allowed() && slices.ContainsFunc(s.poll(ctx), needs) {
-		select {
-		case <-time.After(watchersEvery):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, watchersEvery) != nil {
 			return
 		}
 	}

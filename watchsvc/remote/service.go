@@ -29,6 +29,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -133,15 +134,9 @@ func New(cfg Config) *Service {
 	if cfg.Clock == nil {
 		cfg.Clock = newSystemClock()
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = zap.NewNop()
-	}
-	if cfg.PageBytes <= 0 {
-		cfg.PageBytes = 1 << 20
-	}
-	if cfg.FilterEvents <= 0 {
-		cfg.FilterEvents = 32
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
+	cfg.PageBytes = cmp.Or(cfg.PageBytes, 1<<20)
+	cfg.FilterEvents = cmp.Or(cfg.FilterEvents, 32)
 	s := &Service{cfg: cfg, wake: make(chan struct{}, 1), replicas: map[pdpb.RegionID]*replica{}}
 	s.timeouts = newTimeouts(&s.cfg)
 	s.History = &History{cfg: &s.cfg, table: s, timeouts: s.timeouts, previous: &s.previous}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/gateway/admission"
+	"braid/internal/backoff"
 )
 
 // A refusal usually comes after seconds of waiting, so the pause only has to keep immediate ones from spinning.
@@ -57,10 +58,8 @@ func repeatWhile(ctx context.Context, attempt func() error, refused func(error) 
 		if !refused(err) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, refusalPause) != nil {
 			return err
-		case <-time.After(refusalPause):
 		}
 	}
 }

@@ -3,6 +3,7 @@
 package version
 
 import (
+	"cmp"
 	"fmt"
 	"runtime"
 	"runtime/debug"
@@ -47,9 +48,7 @@ func Get() Info {
 			}
 		}
 	}
-	if i.Commit == "" {
-		i.Commit = "unknown"
-	}
+	i.Commit = cmp.Or(i.Commit, "unknown")
 	return i
 }
 

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/server/member/admission"
+	"braid/internal/backoff"
 )
 
 // Values of Node.Pending. Each is the subcommand that finishes the change.
@@ -264,10 +265,8 @@ func (o *Change) retry(ctx context.Context, action string, request func(context.
 			printed = err.Error()
 			fmt.Fprintf(o.Out, "waiting to %s: %s\n", action, waitReason(err))
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
-			return fmt.Errorf("failed to %s: %w", action, ctx.Err())
+		if err := backoff.Sleep(ctx, retryInterval); err != nil {
+			return fmt.Errorf("failed to %s: %w", action, err)
 		}
 	}
 }

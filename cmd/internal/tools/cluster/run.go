@@ -18,6 +18,7 @@ import (
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/tools/freeport"
 	"braid/cmd/internal/tools/launch"
+	"braid/internal/backoff"
 )
 
 const (
@@ -406,16 +407,10 @@ func (s *State) stopNodes(ctx context.Context, dir string, ns []*Node, out io.Wr
 
 // allGone waits until none of the processes runs; false when ctx ends first.
 func allGone(ctx context.Context, ns []*Node) bool {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	for {
-		if !slices.ContainsFunc(ns, func(n *Node) bool { return n.Process.Alive() }) {
-			return true
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+	for slices.ContainsFunc(ns, func(n *Node) bool { return n.Process.Alive() }) {
+		if backoff.Sleep(ctx, pollInterval) != nil {
 			return false
 		}
 	}
+	return true
 }

@@ -23,9 +23,7 @@ type Member struct {
 
 // Flags returns the member's command line. The extra flags come last, so they take precedence.
 func (m Member) Flags(extra ...string) []string {
-	if m.InitialCluster == "" {
-		m.InitialCluster = m.Name + "=" + m.PeerURL
-	}
+	m.InitialCluster = cmp.Or(m.InitialCluster, m.Name+"="+m.PeerURL)
 	flags := []string{
 		"--name=" + m.Name,
 		"--data-dir=" + m.DataDir,

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/base/task"
 )
 
 const (
@@ -154,10 +155,7 @@ func (g *Guard) sample() error {
 // Wrote counts bytes written to the WAL, so that sampling keeps pace with any write rate.
 func (g *Guard) Wrote(bytes int) {
 	if g.written.Add(int64(bytes)) >= g.Status().BufferBytes()/4 {
-		select {
-		case g.wake <- struct{}{}:
-		default:
-		}
+		task.Wake(g.wake)
 	}
 }
 
@@ -198,10 +196,7 @@ func (g *Guard) Run(ctx context.Context, sizes func() (wal, engine int64)) {
 			level = s.Level
 			g.logLevel(s)
 		}
-		select {
-		case g.cfg.Sampled <- struct{}{}:
-		default:
-		}
+		task.Wake(g.cfg.Sampled)
 		select {
 		case <-ctx.Done():
 		case <-tick.C:

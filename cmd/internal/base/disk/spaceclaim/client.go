@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
+	"braid/internal/backoff"
 	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -88,10 +89,8 @@ func (c *Client) claimAt(ctx context.Context, store raftid.StoreID, r Request) (
 		if room, err := c.call(ctx, store, r); err == nil {
 			return room, nil
 		}
-		select {
-		case <-ctx.Done():
-			return 0, ctx.Err()
-		case <-time.After(retryAfter):
+		if err := backoff.Sleep(ctx, retryAfter); err != nil {
+			return 0, err
 		}
 	}
 	if c.alarmed(store) {

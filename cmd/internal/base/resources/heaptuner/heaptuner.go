@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/base/resources"
+	"braid/internal/backoff"
 	"braid/mvcc/engine"
 )
 
@@ -118,10 +119,8 @@ func Run(ctx context.Context, plan resources.Plan) {
 				}
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, time.Second) != nil {
 			return
-		case <-time.After(time.Second):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/store"
+	"braid/internal/backoff"
 	"braid/mvcc"
 	"braid/region/host"
 )
@@ -75,9 +76,7 @@ type recorder struct {
 func (s *Service) record(ctx context.Context) {
 	last, next := map[*host.Replica]uint64{}, map[*host.Replica]uint64{}
 	for {
-		select {
-		case <-time.After(time.Until(time.Now().Add(Period / 10).Truncate(Period).Add(Period))):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, time.Until(time.Now().Add(Period/10).Truncate(Period).Add(Period))) != nil {
 			return
 		}
 		var cells []cell
