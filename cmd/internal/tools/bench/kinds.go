@@ -82,10 +82,12 @@ type client struct {
 	rng    *rand.Rand
 	stamp  int64 // when the request was meant to start; its values carry it
 
-	seen  map[int64]int64 // cas: modification revisions last seen, by key number
-	lease clientv3.LeaseID
-	alive pb.Lease_LeaseKeepAliveClient
-	close context.CancelFunc // of alive
+	seen     map[int64]int64 // cas: modification revisions last seen, by key number
+	conflict int64           // cas: the key number of the last conflict
+	retries  bool            // cas: whether that key is next
+	lease    clientv3.LeaseID
+	alive    pb.Lease_LeaseKeepAliveClient
+	close    context.CancelFunc // of alive
 }
 
 // stampSize is what the time at the head of a value takes.
@@ -191,7 +193,11 @@ func stream(ctx context.Context, c *client) (bool, error) {
 // cas sends If(unchanged) Then(put) Else(get), which is what Kubernetes' storage sends for an
 // update, with the revision from this client's last sight of the key as from a cache.
 func cas(ctx context.Context, c *client) (bool, error) {
-	n := c.choose.Next()
+	n := c.conflict
+	if !c.retries {
+		n = c.choose.Next()
+	}
+	c.retries = false
 	key := c.load.Keys.Key(n)
 	resp, err := c.kv.Txn(ctx).
 		If(clientv3.Compare(clientv3.ModRevision(key), "=", c.seen[n])).
@@ -205,7 +211,7 @@ func cas(ctx context.Context, c *client) (bool, error) {
 		c.seen[n] = resp.Header.Revision
 		return false, nil
 	}
-	c.seen[n] = 0
+	c.seen[n], c.conflict, c.retries = 0, n, c.load.RetryConflicts
 	if kvs := resp.Responses[0].GetResponseRange().GetKvs(); len(kvs) == 1 {
 		c.seen[n] = kvs[0].ModRevision
 	}

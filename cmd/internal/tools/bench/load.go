@@ -21,6 +21,9 @@ type Load struct {
 	TxnKeys      int     // puts of the kind txn
 	TxnParts     int     // equal parts of the key space over which they are spread
 	LeaseTTL     int64   // seconds
+	// RetryConflicts makes a client's next cas after a conflict one of the same key, as an API server does. Otherwise
+	// nearly all fail in a large key space, because a client has seldom seen the key before.
+	RetryConflicts bool
 	// SharedLeases makes keepalives renew the existing leases 1 to Keys.Space, not one per client.
 	SharedLeases bool
 	// Watchers receive events while the requests are sent: watcher i watches part

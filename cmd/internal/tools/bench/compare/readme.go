@@ -97,7 +97,7 @@ func hotCompares(ctx context.Context, s *side) ([]value, error) {
 func kubernetesMix(ctx context.Context, s *side) ([]value, error) {
 	l := s.load("get")
 	l.Mix = []bench.Share{{Kind: "list", Weight: 2}, {Kind: "get", Weight: 58}, {Kind: "cas", Weight: 40}}
-	l.RangeKeys, l.Watchers, l.WatchParts = 500, 200, 20
+	l.RangeKeys, l.Watchers, l.WatchParts, l.RetryConflicts = 500, 200, 20, true
 	r, err := s.send(ctx, l, s.options(100, s.Duration))
 	if err != nil {
 		return nil, err
