@@ -98,6 +98,7 @@ type View struct {
 	on      bool // IsAuthEnabled, without its lock
 	records *records
 	alarms  []*pb.AlarmMember
+	roles   map[string]Roles // by user
 	// tokensSince has, for each user, the fence of the first view since which no change has ended the user's tokens.
 	tokensSince map[string]pdpb.Fence
 	// usersSince has, for each user, the fence of the first view since which the user has existed.
@@ -156,6 +157,7 @@ func (s *Store) current() *View {
 		s.diagnostics.dropDeleted(r)
 	}
 	v := &View{AuthStore: over(r, s.tokens, s.cfg.BcryptCost), fence: fence, on: r.UnsafeReadAuthEnabled(), records: r, alarms: r.alarms(s.cfg.Logger)}
+	v.roles = r.rolesByUser()
 	v.tokensSince = tokensSince(v, kept)
 	v.usersSince, v.replaced = usersSince(v, old), make(chan struct{})
 	s.view.Store(v)

@@ -95,6 +95,10 @@ func (q *changeQueue) dropEndedLocked() {
 // Change changes users and roles, as root, by what it does to the auth store it is given. It may be called again, when
 // somebody else was faster, and on another goroutine, but not after Change has returned.
 func (s *Store) Change(ctx context.Context, do func(etcdauth.AuthStore) error) (mvcc.Revision, error) {
+	return s.changeAsRoot(ctx, func(e editor) error { return do(e) })
+}
+
+func (s *Store) changeAsRoot(ctx context.Context, do func(editor) error) (mvcc.Revision, error) {
 	// Other users must not fill the queue. A refusal counts only under confirmed settings.
 	admin := func(v *View, info *etcdauth.AuthInfo) error { return v.IsAdminPermitted(info) }
 	if _, err := s.Check(ctx, 0, admin); err != nil {
@@ -103,7 +107,13 @@ func (s *Store) Change(ctx context.Context, do func(etcdauth.AuthStore) error) (
 		}
 	}
 	result := s.submit(&change{ctx: ctx, asRoot: true, apply: func(r *records) error {
-		return do(editor{over(r, nil, s.cfg.BcryptCost), r})
+		e := editor{over(r, nil, s.cfg.BcryptCost), r, r.approvals()}
+		began := e.Revision()
+		if err := do(e); err != nil {
+			return err
+		}
+		e.saveApprovals(began)
+		return nil
 	}})
 	if len(result.changed) > 0 {
 		names := make([]string, len(result.changed))

@@ -13,6 +13,8 @@ import (
 type editor struct {
 	etcdauth.AuthStore
 	records *records
+	// approvals are written to the records when the change ends.
+	approvals map[string]approval
 }
 
 // RoleGrantPermission replaces every earlier grant of the range. etcd's store looks only at the first permission with
