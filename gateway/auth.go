@@ -304,7 +304,7 @@ func (a authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChange
 
 func (a authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (resp *pb.AuthUserGetResponse, err error) {
 	h, err := a.look(ctx, func(q asks) (err error) {
-		if err := q.admin(); err != nil && r.Name != q.info.Username {
+		if err := q.may(auth.Monitor); err != nil && r.Name != q.info.Username {
 			return err
 		}
 		resp, err = q.view.UserGet(r)
@@ -319,7 +319,7 @@ func (a authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (resp
 
 func (a authServer) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (resp *pb.AuthRoleGetResponse, err error) {
 	h, err := a.look(ctx, func(q asks) (err error) {
-		if err := q.admin(); err != nil && !q.view.HasRole(q.info.Username, r.Role) {
+		if err := q.may(auth.Monitor); err != nil && !q.view.HasRole(q.info.Username, r.Role) {
 			return err
 		}
 		resp, err = q.view.RoleGet(r)
@@ -334,7 +334,7 @@ func (a authServer) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (resp
 
 func (a authServer) UserList(ctx context.Context, r *pb.AuthUserListRequest) (resp *pb.AuthUserListResponse, err error) {
 	h, err := a.look(ctx, func(q asks) (err error) {
-		if err := q.admin(); err != nil {
+		if err := q.may(auth.Monitor); err != nil {
 			return err
 		}
 		resp, err = q.view.UserList(r)
@@ -349,7 +349,7 @@ func (a authServer) UserList(ctx context.Context, r *pb.AuthUserListRequest) (re
 
 func (a authServer) RoleList(ctx context.Context, r *pb.AuthRoleListRequest) (resp *pb.AuthRoleListResponse, err error) {
 	h, err := a.look(ctx, func(q asks) (err error) {
-		if err := q.admin(); err != nil {
+		if err := q.may(auth.Monitor); err != nil {
 			return err
 		}
 		resp, err = q.view.RoleList(r)

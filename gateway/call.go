@@ -22,7 +22,7 @@ import (
 // request before it is read.
 type registrar struct {
 	s *Server
-	// rootOnly is for services that only root may call. They need not know of users.
+	// rootOnly is for services that only root may call, unless Config names others. They need not know of users.
 	rootOnly bool
 }
 
@@ -163,7 +163,7 @@ func (c *call) finish(resp any, err error) (any, error) {
 	// Administrative calls, such as the doctor's, wait by design.
 	if stages.Took > s.cfg.WarnDuration && !c.rootOnly {
 		s.metrics.slow.Inc()
-		s.logSlow(ctx, c.name, c.req, resp, stages, err)
+		s.logSlow(ctx, s.cfg.Auth.User(ctx), c.name, c.req, resp, stages, err)
 	}
 	if c.memory.Context == nil {
 		return resp, err
@@ -180,6 +180,7 @@ func (c *call) account(req proto.Message, resp any, err error) {
 	s := c.s
 	s.observeKey(req, &c.slot)
 	result, _ := resp.(proto.Message)
+	s.observeUnits(req, result)
 	if s.limited() && (err == nil || !served(err)) {
 		key, _ := firstKey(req)
 		s.cfg.Limiter.Done(key, req, result)

@@ -153,6 +153,8 @@ type Config struct {
 	ObserveKV func(method string, took time.Duration, err error)
 	// ObserveKey, if set, is told of each admitted request of the KV service: its first key, and its wait. It must not block.
 	ObserveKey func(key []byte, write bool, waited time.Duration)
+	// Units, if set, is told of their costs.
+	Units UnitMeter
 
 	// ProgressNotifyInterval is how often a watcher that asked for it is told how far it is;
 	// default 10 minutes, at least 100 ms. ElectionTimeout is the cluster's: a stream that
@@ -178,7 +180,11 @@ type Config struct {
 	// Register adds further services to the client port, which only root may call while authentication is
 	// enabled. May be nil.
 	Register func(grpc.ServiceRegistrar)
-	// PasswordMethods are the full names of read-only methods of those services that also accept root's password
+	// RoleMethods has the built-in roles that may also call a method of those services, by its full name.
+	RoleMethods map[string]auth.Roles
+	// PrefixMethods are methods of those services that any user may call. Their handlers must call PermitScan.
+	PrefixMethods []string
+	// PasswordMethods are the full names of read-only methods of those services that also accept a password
 	// (see WithPassword), because no token can be issued without a quorum.
 	PasswordMethods []string
 	// LocalMethods are further methods of those services that only show this node's view. Like PasswordMethods they
@@ -186,7 +192,7 @@ type Config struct {
 	LocalMethods []string
 	// ConfirmedPages are the paths of StatusPage that read keys, and so need a quorum too.
 	ConfirmedPages []string
-	// StatusPage is served at /status/, only to root while authentication is enabled. May be nil.
+	// StatusPage is served at /status/, only to root and the monitor role while authentication is enabled. May be nil.
 	StatusPage http.Handler
 	// Starting, if set, makes clients wait for Open. Until then only probes and StatusPage are served, the latter only while
 	// Starting returns nil, which means that Auth knows the users well enough to authorize it.
@@ -302,6 +308,7 @@ type Server struct {
 	snapshots  snapshotPlaces
 	ranges     rangeStreams
 	stale      *staleTokens
+	scans      sync.Map // the channel Scan.running, by user
 }
 
 // New builds a gateway. It accepts nothing yet; Stop must be called in the end.

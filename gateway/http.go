@@ -30,6 +30,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"braid/gateway/auth"
 	"braid/gateway/internal/preface"
 )
 
@@ -41,7 +42,7 @@ func (s *Server) buildHTTP() error {
 	keyed := s.cfg.KeyedMetrics
 	anyone, root := s.buildPages(keyed.ForAnyone), s.buildPages(keyed.ForRoot)
 	s.pages = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/metrics" && (r.TLS != nil || !keyed.NeedTLS) && s.isRoot(r) {
+		if r.URL.Path == "/metrics" && (r.TLS != nil || !keyed.NeedTLS) && s.isRootOr(r, auth.Monitor) {
 			root.ServeHTTP(w, r)
 		} else {
 			anyone.ServeHTTP(w, r)
@@ -152,7 +153,7 @@ func (s *Server) serveVars(w http.ResponseWriter, r *http.Request) {
 
 // cmdline replaces os.Args, which may hold a password. Only root sees the flags, since they hold tokens and keys.
 func (s *Server) cmdline(r *http.Request) []string {
-	if s.cfg.Cmdline == nil || !s.isRoot(r) {
+	if s.cfg.Cmdline == nil || !s.isRootOr(r, 0) {
 		return os.Args[:1]
 	}
 	return s.cfg.Cmdline

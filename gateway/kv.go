@@ -42,7 +42,7 @@ func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 	ctx := k.s.permit(stream.Context(), access.permit)
 	place := &slot{flow: toolFlow}
 	defer k.s.observeKey(r, place)
-	rate := &streamRate{s: k.s, req: r, exempt: k.s.fromTool(ctx)}
+	rate := &streamRate{s: k.s, req: r, exempt: k.s.fromTool(ctx, false)}
 	if err := rate.await(ctx, place, false); err != nil {
 		return toStatus(err)
 	}

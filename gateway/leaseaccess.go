@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/router"
 )
@@ -20,9 +21,17 @@ func (a asks) key(key []byte, kind authpb.Permission_Type) error {
 	return a.readKey(key)
 }
 
+// mayUseAllLeases spares the search for keys. Reading a lease shows only their names.
+func (a asks) mayUseAllLeases(kind authpb.Permission_Type) bool {
+	if kind == authpb.Permission_READ {
+		return a.may(auth.Monitor|auth.Backup) == nil
+	}
+	return a.admin() == nil
+}
+
 // attached checks keys of a lease that have been read already.
 func (a asks) attached(keys [][]byte, kind authpb.Permission_Type) error {
-	if len(keys) == 0 || a.admin() == nil {
+	if len(keys) == 0 || a.mayUseAllLeases(kind) {
 		return nil
 	}
 	denied, err := a.s.denied.Get(a.view, a.info, kind, limitsSpan)
@@ -47,7 +56,7 @@ func (a asks) leasesSince(rev mvcc.Revision, kind authpb.Permission_Type, ids ..
 
 // leases completes a search, and checks what it finds.
 func (a asks) leases(q router.LeaseKeySearch, kind authpb.Permission_Type) error {
-	if len(q.Leases) == 0 || a.admin() == nil {
+	if len(q.Leases) == 0 || a.mayUseAllLeases(kind) {
 		return nil
 	}
 	denied, err := a.s.denied.Get(a.view, a.info, kind, limitsSpan)

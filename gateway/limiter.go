@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/gateway/admission"
+	"braid/gateway/auth"
 )
 
 // Limiter applies the limits of key prefixes to key-value requests (docs/design/limits.md). Its contexts carry the
@@ -36,8 +37,15 @@ type Rater interface {
 
 func (s *Server) limited() bool { return s.cfg.Limiter.Active() }
 
-func (s *Server) fromTool(ctx context.Context) bool {
-	return len(metadata.ValueFromIncomingContext(ctx, admission.ToolMetadata)) > 0 && s.check(ctx, asks.admin) == nil
+// fromTool reports whether a request is exempt from rates. The backup role exempts only reads.
+func (s *Server) fromTool(ctx context.Context, writes bool) bool {
+	if len(metadata.ValueFromIncomingContext(ctx, admission.ToolMetadata)) == 0 {
+		return false
+	}
+	if writes {
+		return s.check(ctx, asks.admin) == nil
+	}
+	return s.check(ctx, rootOr(auth.Backup)) == nil
 }
 
 // applyLimits sets the weight and the bill of a key-value request, and returns its flow.

@@ -241,7 +241,7 @@ func (c *call) admitKeys(req proto.Message) error {
 		c.slot.clientDeadline = locks.ClientDeadline(c)
 	}
 	c.slot.Release = c.in.size <= smallMessageBytes && router.IsRelease(req)
-	if c.s.fromTool(c) {
+	if c.s.fromTool(c, c.slot.writes) {
 		return c.admit(toolFlow)
 	}
 	flow := c.s.applyLimits(req, &c.slot)

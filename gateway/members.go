@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"google.golang.org/grpc/status"
 
+	"braid/gateway/auth"
 	"braid/pd/pdpb"
 	"braid/router"
 )
@@ -40,7 +41,11 @@ func (c *clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (
 		return nil, err
 	}
 	added := &pb.Member{PeerURLs: urls, IsLearner: r.IsLearner}
-	members, err := c.change(ctx, func(ctx context.Context, m Membership) (err error) {
+	permitted := asks.admin
+	if IsJoin(ctx) && !r.IsLearner { // no quorum counts such a member before it has started and caught up
+		permitted = rootOr(auth.Join)
+	}
+	members, err := c.change(ctx, permitted, func(ctx context.Context, m Membership) (err error) {
 		added.ID, err = m.AddMember(ctx, urls, r.IsLearner)
 		return err
 	})
@@ -51,7 +56,7 @@ func (c *clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (
 }
 
 func (c *clusterServer) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
-	members, err := c.change(ctx, func(ctx context.Context, m Membership) error { return m.PromoteMember(ctx, r.ID) })
+	members, err := c.change(ctx, asks.admin, func(ctx context.Context, m Membership) error { return m.PromoteMember(ctx, r.ID) })
 	if err != nil {
 		c.s.metrics.promoteFailures.WithLabelValues(failureLabel(err)).Inc()
 		return nil, err
@@ -74,7 +79,7 @@ func (c *clusterServer) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequ
 	if err != nil {
 		return nil, err
 	}
-	members, err := c.change(ctx, func(ctx context.Context, m Membership) error { return m.UpdateMember(ctx, r.ID, urls) })
+	members, err := c.change(ctx, asks.admin, func(ctx context.Context, m Membership) error { return m.UpdateMember(ctx, r.ID, urls) })
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +87,7 @@ func (c *clusterServer) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequ
 }
 
 func (c *clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	members, err := c.change(ctx, func(ctx context.Context, m Membership) error { return m.RemoveMember(ctx, r.ID) })
+	members, err := c.change(ctx, asks.admin, func(ctx context.Context, m Membership) error { return m.RemoveMember(ctx, r.ID) })
 	if err != nil {
 		return nil, err
 	}
@@ -91,25 +96,25 @@ func (c *clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequ
 	return &pb.MemberRemoveResponse{Header: c.s.header.bare(), Members: members}, nil
 }
 
-// authorizeChange checks that root asks, and returns the context for the change. As in etcd, a cluster without a
+// authorizeChange checks the sender, and returns the context for the change. As in etcd, a cluster without a
 // quorum still says why it refuses. So if the settings cannot be confirmed soon, the local ones admit the request,
 // and the context's permit confirms them before anything is proposed.
-func (c *clusterServer) authorizeChange(ctx context.Context) (context.Context, error) {
+func (c *clusterServer) authorizeChange(ctx context.Context, permitted func(asks) error) (context.Context, error) {
 	switch err := c.s.confirm(ctx, c.s.cfg.ElectionTimeout); {
 	case errors.Is(err, rpctypes.ErrGRPCTimeout):
 		ctx = router.WithPermit(ctx, func(ctx context.Context, _ pdpb.Fence) (pdpb.Fence, error) {
-			return pdpb.AnyFence, c.s.confirmed(ctx, asks.admin)
+			return pdpb.AnyFence, c.s.confirmed(ctx, permitted)
 		})
 	case err != nil:
 		return nil, err
 	}
-	return ctx, c.s.check(ctx, asks.admin)
+	return ctx, c.s.check(ctx, permitted)
 }
 
-// change runs a change for root and returns the members after it.
-func (c *clusterServer) change(ctx context.Context, do func(context.Context, Membership) error) ([]*pb.Member, error) {
+// change runs a permitted change and returns the members after it.
+func (c *clusterServer) change(ctx context.Context, permitted func(asks) error, do func(context.Context, Membership) error) ([]*pb.Member, error) {
 	cfg := &c.s.cfg
-	ctx, err := c.authorizeChange(ctx)
+	ctx, err := c.authorizeChange(ctx, permitted)
 	if err != nil {
 		return nil, toStatus(err)
 	}

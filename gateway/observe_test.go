@@ -54,3 +54,37 @@ func TestKeysAreObservedWithTheirWait(t *testing.T) {
 		t.Errorf("reads, writes and any wait: got %s, want %s", got, want)
 	}
 }
+
+type unitMeter struct {
+	observing atomic.Bool
+	units     atomic.Int64
+}
+
+func (m *unitMeter) Observing() bool                    { return m.observing.Load() }
+func (m *unitMeter) ObserveUnits(_ []byte, units int64) { m.units.Add(units) }
+
+func TestUnitsAreObservedWithoutARate(t *testing.T) {
+	meter := &unitMeter{}
+	kv := pb.NewKVClient(start(t, func(c *gateway.Config) { c.Units = meter }).conn)
+	put, get := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 40<<10)}, &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
+	want := func(what string, units int64, err error) {
+		t.Helper()
+		if got := meter.units.Swap(0); got != units || err != nil {
+			t.Errorf("%s: %d units, want %d; %v", what, got, units, err)
+		}
+	}
+	_, err := kv.Put(t.Context(), put)
+	want("unobserved", 0, err)
+	meter.observing.Store(true)
+	_, err = kv.Put(t.Context(), put)
+	want("put", 11, err)
+	_, err = kv.Range(t.Context(), get)
+	want("range", 11, err)
+	stream, err := kv.RangeStream(t.Context(), get)
+	for err == nil {
+		_, err = stream.Recv()
+	}
+	if got := meter.units.Load(); err != io.EOF || got < 11 || got > 12 { // the header may come in a chunk of its own
+		t.Errorf("stream: %d units, %v", got, err)
+	}
+}

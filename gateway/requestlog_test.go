@@ -1,6 +1,7 @@
 package gateway_test
 
 import (
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
@@ -51,5 +52,25 @@ func TestSlowLogNamesClientsAndSkipsAdminCalls(t *testing.T) {
 		if remote, _ := line.ContextMap()["remote"].(string); !strings.HasPrefix(remote, "127.0.0.1") {
 			t.Errorf("remote is %q, want the loopback address", remote)
 		}
+	}
+}
+
+func TestSlowLogNamesTheUser(t *testing.T) {
+	core, logs := observer.New(zap.WarnLevel)
+	f := start(t, func(c *gateway.Config) { c.Logger, c.WarnDuration = zap.New(core), time.Nanosecond })
+	users, ctx := pb.NewAuthClient(f.conn), t.Context()
+	_, added := users.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "pw"})
+	_, granted := users.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	_, enabled := users.AuthEnable(ctx, &pb.AuthEnableRequest{})
+	login, err := users.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "pw"})
+	if err := errors.Join(added, granted, enabled, err); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := pb.NewKVClient(f.conn).Range(metadata.AppendToOutgoingContext(ctx, "token", login.Token), &pb.RangeRequest{Key: []byte("a")}); err != nil {
+		t.Fatal(err)
+	}
+	named := logs.FilterMessage("request stats").FilterFieldKey("user").All()
+	if len(named) != 1 || named[0].ContextMap()["user"] != "root" || named[0].ContextMap()["response type"] != pb.KV_Range_FullMethodName {
+		t.Errorf("the lines with a user are %v, want only root's range", named)
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+
+	"braid/gateway/auth"
 )
 
 const (
@@ -36,7 +38,7 @@ func (s *Server) checkRoot(ctx context.Context, method string, stream bool) erro
 	switch {
 	case slices.Contains(s.cfg.PasswordMethods, method):
 		if len(user) == 1 && len(password) == 1 {
-			return s.cfg.Auth.CheckRootPassword(ctx, user[0], password[0])
+			return s.cfg.Auth.CheckRolePassword(ctx, user[0], password[0], s.cfg.RoleMethods[method])
 		}
 	case !slices.Contains(s.cfg.LocalMethods, method):
 		timeout := s.cfg.RequestTimeout
@@ -49,10 +51,13 @@ func (s *Server) checkRoot(ctx context.Context, method string, stream bool) erro
 			return err
 		}
 	}
-	return s.check(ctx, asks.admin)
+	if slices.Contains(s.cfg.PrefixMethods, method) {
+		return s.check(ctx, asks.known)
+	}
+	return s.check(ctx, rootOr(s.cfg.RoleMethods[method]))
 }
 
-// serveStatusPage restricts the page to root, and to its own origin whatever --cors says.
+// serveStatusPage restricts the page to root and the monitor role, and to its own origin whatever --cors says.
 func (s *Server) serveStatusPage(w http.ResponseWriter, r *http.Request) {
 	w.Header().Del("Access-Control-Allow-Origin")
 	if err := s.hostNames.admit(r, s.cfg.Auth); err != nil {
@@ -71,7 +76,7 @@ func (s *Server) serveStatusPage(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	if err := s.checkHTTPRoot(r, true); err != nil {
+	if err := s.checkHTTPUser(r, auth.Monitor, true); err != nil {
 		refuseStatusPage(w, err)
 		return
 	}
@@ -86,23 +91,23 @@ func refuseStatusPage(w http.ResponseWriter, err error) {
 		http.Error(w, "failed to check the password: "+message, http.StatusTooManyRequests)
 		return
 	}
-	// Also for a user who is not root: after a 403, a browser would never prompt again.
+	// Also for a user who lacks the role: after a 403, a browser would never prompt again.
 	w.Header().Set("WWW-Authenticate", `Basic realm="Braid", charset="UTF-8"`)
-	http.Error(w, "the status page requires the root role: "+message, http.StatusUnauthorized)
+	http.Error(w, "the status page requires the role braid-monitor or the root role: "+message, http.StatusUnauthorized)
 }
 
-// isRoot decides whether a page that anyone may read also shows parts of keys. It uses only local state. While
-// authentication is off, every client but a web page can read all keys anyway.
-func (s *Server) isRoot(r *http.Request) bool {
+// isRootOr decides whether a page that anyone may read shows more, such as parts of keys. It uses only local state.
+// While authentication is off, every client but a web page can read all keys anyway.
+func (s *Server) isRootOr(r *http.Request, roles auth.Roles) bool {
 	if !s.gate.open.Load() || s.cfg.Guard.CheckServing() != nil {
 		return false // the users may not be known yet
 	}
-	return s.hostNames.admit(r, s.cfg.Auth) == nil && s.checkHTTPRoot(r, false) == nil
+	return s.hostNames.admit(r, s.cfg.Auth) == nil && s.checkHTTPUser(r, roles, false) == nil
 }
 
-// checkHTTPRoot accepts a password, a token or a client certificate. Passwords are always audited, and the rest if
-// the page is only for root.
-func (s *Server) checkHTTPRoot(r *http.Request, required bool) error {
+// checkHTTPUser accepts a password, a token or a client certificate of root or of some roles. Passwords are always
+// audited, and the rest if the page requires a user.
+func (s *Server) checkHTTPUser(r *http.Request, roles auth.Roles, required bool) error {
 	addr, _ := netip.ParseAddrPort(r.RemoteAddr) // only logged; a Unix socket has none
 	client := &peer.Peer{Addr: net.TCPAddrFromAddrPort(addr)}
 	if r.TLS != nil {
@@ -110,7 +115,7 @@ func (s *Server) checkHTTPRoot(r *http.Request, required bool) error {
 	}
 	ctx, page := peer.NewContext(r.Context(), client), r.Pattern
 	if user, password, ok := r.BasicAuth(); ok {
-		err := s.cfg.Auth.CheckRootPassword(ctx, user, password)
+		err := s.cfg.Auth.CheckRolePassword(ctx, user, password, roles)
 		s.audit(ctx, user, page, nil, nil, err)
 		return err
 	}
@@ -119,7 +124,7 @@ func (s *Server) checkHTTPRoot(r *http.Request, required bool) error {
 		md.Set(rpctypes.TokenFieldNameGRPC, token)
 	}
 	ctx = metadata.NewIncomingContext(ctx, md)
-	err := s.check(ctx, asks.admin)
+	err := s.check(ctx, rootOr(roles))
 	if required {
 		s.audit(ctx, "", page, nil, nil, err)
 	}

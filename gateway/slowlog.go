@@ -20,7 +20,7 @@ const (
 )
 
 // logSlow logs a slow request with etcd's message and field names. It shows keys, but never values or credentials.
-func (s *Server) logSlow(ctx context.Context, method string, req, resp any, sum *stage.Summary, err error) {
+func (s *Server) logSlow(ctx context.Context, user, method string, req, resp any, sum *stage.Summary, err error) {
 	line := s.cfg.Logger.Check(zap.WarnLevel, "request stats")
 	if line == nil {
 		return
@@ -34,6 +34,9 @@ func (s *Server) logSlow(ctx context.Context, method string, req, resp any, sum 
 	fields := []zap.Field{
 		zap.Time("start time", sum.Start), zap.Duration("time spent", sum.Took), zap.Dict("stages", stages...),
 		zap.String("response type", method), zap.Error(err), zap.String("remote", auth.ClientAddress(ctx)),
+	}
+	if user != "" {
+		fields = append(fields, zap.String("user", readableKey([]byte(user))))
 	}
 	if sum.Region != 0 {
 		fields = append(fields, zap.Uint64("region", sum.Region), zap.String("leader-id", fmt.Sprintf("%x", sum.Leader)))

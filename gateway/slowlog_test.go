@@ -42,7 +42,7 @@ func TestSlowLogShowsKeysButNoSecrets(t *testing.T) {
 		s := &Server{cfg: Config{Logger: zap.New(zapcore.NewCore(encoder, zapcore.AddSync(&out), zap.WarnLevel))}}
 		var sum stage.Summary
 		sum.Totals[stage.ReadPoint] = time.Second
-		s.logSlow(t.Context(), "method", tc.req, tc.resp, &sum, nil)
+		s.logSlow(t.Context(), "", "method", tc.req, tc.resp, &sum, nil)
 		if got := out.String(); !strings.Contains(got, tc.want) || strings.Contains(got, secret) || len(got) > 1000 {
 			t.Errorf("%s: logged %s, want a short line with %s", name, got, tc.want)
 		}

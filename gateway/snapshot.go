@@ -54,7 +54,7 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenanc
 	})
 	local, err := m.orLocal(ctx, func(ctx context.Context) error { return m.s.confirm(ctx, snapshotStepTimeout) })
 	if err == nil {
-		err = m.s.check(ctx, asks.admin)
+		err = m.s.check(ctx, rootOr(auth.Backup))
 	}
 	if err != nil {
 		return toStatus(cmp.Or(context.Cause(ctx), err))
@@ -240,7 +240,7 @@ func (m *maintenanceServer) exportLocal(ctx context.Context, file *dbfile.Writer
 		return meta, fmt.Errorf("braid: no quorum, and the reachable members cannot make a snapshot: %w", err)
 	}
 	// The member may have caught up since the request was authorized, and so have exported newer state.
-	if err := m.s.check(ctx, asks.admin); err != nil {
+	if err := m.s.check(ctx, rootOr(auth.Backup)); err != nil {
 		return meta, err
 	}
 	log.Warn("no quorum; the snapshot holds the state of the reachable members and is possibly stale", zap.Int64("revision", rev))

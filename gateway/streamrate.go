@@ -47,6 +47,7 @@ func (m *streamRate) await(ctx context.Context, place *slot, begun bool) error {
 
 // count charges a chunk that has been read.
 func (m *streamRate) count(chunk *pb.RangeResponse) {
+	m.s.observeUnits(m.req, chunk)
 	if m.exempt || !m.s.limited() {
 		return
 	}

@@ -32,7 +32,7 @@ func rootCommand() *cobra.Command {
 	root.FParseErrWhitelist.UnknownFlags = true // report an unknown command, not its flags
 	root.SetFlagErrorFunc(cli.FlagError)
 	root.AddCommand(doctorCommand(), usageCommand(), limitCommand(), regionCommand(), storeCommand(), operatorCommand(), schedulerCommand(), pdCommand(), clusterCommand(), backupCommand(), historyCommand(), restoreCommand(), recoverCommand(), debugCommand(), benchCommand())
-	root.AddCommand(standbyCommand(), statefulSetCommand(), configCommand())
+	root.AddCommand(standbyCommand(), statefulSetCommand(), configCommand(), rolesCommand())
 	root.AddCommand(etcdProxyCommand("gateway"), etcdProxyCommand("grpc-proxy"))
 	cli.UseNotation(root)
 	return root

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -42,8 +43,8 @@ func limitCommand() *cobra.Command {
 	set.Flags().String("size", "", "quota of live bytes, such as 2GiB, or none")
 	set.Flags().String("rate", "", "units per second in the whole cluster, or none; an operation costs one, and one more for each 4 KiB")
 	set.Flags().String("weight", "", "share of the writes under overload, from 1 to 100, or none")
-	list := &cobra.Command{Use: "list", Short: "list the limits and their use", Args: exactArgs(0),
-		RunE: func(cmd *cobra.Command, _ []string) error { return run(cmd, limit.List, nil) }}
+	list := &cobra.Command{Use: "list [PREFIX]", Short: "list the limits and their use, or those of a prefix", Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error { return run(cmd, limit.ListOf(cmp.Or(args...)), nil) }}
 	remove := &cobra.Command{Use: "remove PATTERN", Short: "remove a limit, and list the others", Args: exactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error { return run(cmd, limit.Remove(args[0]), nil) }}
 	cmd := group("limit", "set quotas, rates and weights for key prefixes", set, list, remove)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -49,6 +50,7 @@ func usageCommand() *cobra.Command {
 	cmd.PersistentFlags().Lookup("command-timeout").Usage = "how long the node may be silent"
 	cmd.Flags().IntVar(&q.Depth, "depth", 1, "group keys by this many path segments after the prefix")
 	cmd.Flags().IntVar(&q.Top, "top", 50, "list this many groups, and sum the others")
-	cmd.Flags().StringVar(&order, "sort", "size", "list the groups with the most of this: size, keys, history or requests")
+	cmd.Flags().StringVar(&order, "sort", "size", "list the groups with the most of this: size, keys, history, requests or units")
+	cmd.Flags().DurationVar(&q.Observe, "observe", time.Second, "count requests for this long, so that rare ones show")
 	return cmd
 }

@@ -55,9 +55,9 @@ func (s *Store) confirmLogin(client context.Context) (*View, mvcc.Revision, erro
 	return v, rev, err
 }
 
-// CheckRootPassword returns nil if authentication is off, or the password is that of a user with the root role.
+// CheckRolePassword returns nil if authentication is off, or the password is that of a user whom Permits accepts.
 // Unlike Authenticate it needs no quorum and issues no token. A partitioned node may not know of the latest change.
-func (s *Store) CheckRootPassword(ctx context.Context, user, password string) error {
+func (s *Store) CheckRolePassword(ctx context.Context, user, password string, roles Roles) error {
 	v := s.current()
 	err := s.checkPassword(ctx, s.diagnostics, v, user, password)
 	switch {
@@ -68,7 +68,7 @@ func (s *Store) CheckRootPassword(ctx context.Context, user, password string) er
 	case err != nil:
 		return err
 	}
-	return v.IsAdminPermitted(&etcdauth.AuthInfo{Username: user, Revision: v.Revision()})
+	return v.Permits(&etcdauth.AuthInfo{Username: user, Revision: v.Revision()}, roles)
 }
 
 // checkPassword is etcd's check, in its turn in a queue.

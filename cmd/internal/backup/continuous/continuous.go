@@ -236,7 +236,7 @@ func (s *service) warner(operation string) func(string, error) {
 		failures.Inc()
 		if changes.Denied(err) {
 			s.denied.Store(true)
-			err = fmt.Errorf("%w (restart the backup with a --user or --cert that has the root role on the source)", err)
+			err = fmt.Errorf("%w (restart the backup with a --user or --cert that has the role braid-backup or the root role on the source)", err)
 		}
 		sometimes.Do(func() { s.Logger.Warn(message, zap.Error(err)) })
 	}

@@ -23,7 +23,7 @@ import (
 	"braid/gateway"
 )
 
-// Command is a subcommand of braid limit. Each needs root.
+// Command is a subcommand of braid limit. A change needs root.
 type Command func(context.Context, *grpc.ClientConn) (Listing, error)
 
 // change changes one limit. A nil value stays as it is, and zero is removed.
@@ -78,7 +78,18 @@ type Listing struct {
 
 // List returns all limits.
 func List(ctx context.Context, conn *grpc.ClientConn) (Listing, error) {
-	r, err := limitpb.NewLimitsClient(conn).List(ctx, &limitpb.ListRequest{})
+	return listPrefix(ctx, conn, "")
+}
+
+// ListOf lists the limits that apply to keys with a prefix.
+func ListOf(prefix string) Command {
+	return func(ctx context.Context, conn *grpc.ClientConn) (Listing, error) {
+		return listPrefix(ctx, conn, prefix)
+	}
+}
+
+func listPrefix(ctx context.Context, conn *grpc.ClientConn, prefix string) (Listing, error) {
+	r, err := limitpb.NewLimitsClient(conn).List(ctx, &limitpb.ListRequest{Prefix: []byte(prefix)})
 	for _, l := range r.GetLimits() { // the names stay escaped, as those of braid usage
 		if u := l.Usage; u != nil {
 			bare := make(map[string]int64, len(u.Full))

@@ -63,7 +63,9 @@ type Config struct {
 	Permit   func(context.Context) error // checks the permit of a request
 	Scan     func(context.Context, usage.Query) (*usagepb.Report, error)
 	// TimeToLive is gateway.Leases.TimeToLive.
-	TimeToLive     func(ctx context.Context, id int64, keys bool) (leasesvc.Info, mvcc.Revision, error)
+	TimeToLive func(ctx context.Context, id int64, keys bool) (leasesvc.Info, mvcc.Revision, error)
+	// PermitScan is gateway.Server.PermitScan.
+	PermitScan     func(ctx context.Context, prefix []byte) (*gateway.Scan, error)
 	Gate           func() Gate
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
@@ -85,7 +87,7 @@ func New(cfg Config) *Service {
 	s := &Service{enforcer: enforcer{cfg: cfg, origin: time.Now(), puts: map[string]*int64{}}, verifyFailures: rate.Sometimes{Interval: time.Minute}}
 	updateCall.Handle(cfg.Peers, func(_ context.Context, u *limitpb.Update) (*limitpb.Counters, error) {
 		if u.Leader == 0 {
-			return &limitpb.Counters{Tenants: s.Tenants()}, nil
+			return &limitpb.Counters{Tenants: s.tenantsUnder(string(u.Prefix))}, nil
 		} else if leader, _ := cfg.Leader(); uint64(leader) != u.Leader { // it would take its successor's counters
 			return nil, errors.New("the sender does not lead PD")
 		}
@@ -115,7 +117,15 @@ func listOf(resp *pb.RangeResponse) *limitpb.ListResponse {
 }
 
 // List implements limitpb.LimitsServer.
-func (s *Service) List(ctx context.Context, _ *limitpb.ListRequest) (*limitpb.ListResponse, error) {
+func (s *Service) List(ctx context.Context, req *limitpb.ListRequest) (*limitpb.ListResponse, error) {
+	if _, err := s.cfg.PermitScan(ctx, req.Prefix); err != nil {
+		return nil, err
+	}
+	return s.ListPrefix(ctx, req.Prefix)
+}
+
+// ListPrefix is List for a caller that has been authorized.
+func (s *Service) ListPrefix(ctx context.Context, prefix []byte) (*limitpb.ListResponse, error) {
 	resp, err := s.read(ctx)
 	if err != nil {
 		return nil, err
@@ -126,12 +136,16 @@ func (s *Service) List(ctx context.Context, _ *limitpb.ListRequest) (*limitpb.Li
 			l.Usage = r.Usage
 		}
 	}
-	responses, failures := updateCall.CallAll(ctx, s.cfg.Peers, s.cfg.Peers.Members(), &limitpb.Update{})
+	responses, failures := updateCall.CallAll(ctx, s.cfg.Peers, s.cfg.Peers.Members(), &limitpb.Update{Prefix: prefix})
 	var reports [][]*limitpb.Tenant
+	if len(prefix) > 0 { // its limits show even if it is idle
+		reports = append(reports, []*limitpb.Tenant{table{}.tenant(string(prefix))})
+	}
 	for _, c := range responses {
 		reports = append(reports, c.Tenants)
 	}
 	list.Tenants = underLimits(limitpb.MergeTenants(reports...), list.Limits)
+	restrict(list, string(prefix))
 	for _, id := range slices.Sorted(maps.Keys(failures)) {
 		list.Warnings = append(list.Warnings, fmt.Sprintf("member %q did not respond, so it is unknown whether it enforces limits", s.cfg.NameOf(id)))
 	}

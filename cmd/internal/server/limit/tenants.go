@@ -4,13 +4,17 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"braid/cmd/internal/server/limit/limitpb"
 )
 
 // Tenants returns what this node knows of the prefixes with a quota or a rate, the most troubled first: its own
 // traffic, and their sizes if it leads PD. limitpb.MergeTenants adds up those of several nodes.
-func (s *Service) Tenants() []*limitpb.Tenant {
+func (s *Service) Tenants() []*limitpb.Tenant { return s.tenantsUnder("") }
+
+// tenantsUnder is Tenants within a prefix. It filters first, so that a quiet tenant is not cut off a long list.
+func (s *Service) tenantsUnder(within string) []*limitpb.Tenant {
 	byPrefix := map[string]*limitpb.Tenant{}
 	limits := s.current()
 	tenant := func(prefix string) *limitpb.Tenant {
@@ -38,7 +42,9 @@ func (s *Service) Tenants() []*limitpb.Tenant {
 		t.RefusedPerSecond = v.refused
 		t.QuotaRefusedPerSecond = v.quotaRefused
 	}
-	maps.DeleteFunc(byPrefix, func(_ string, t *limitpb.Tenant) bool { return t.Size == 0 && t.Rate == 0 })
+	maps.DeleteFunc(byPrefix, func(prefix string, t *limitpb.Tenant) bool {
+		return t.Size == 0 && t.Rate == 0 || !strings.HasPrefix(prefix, within)
+	})
 	return limitpb.MergeTenants(slices.Collect(maps.Values(byPrefix)))
 }
 
@@ -62,6 +68,28 @@ func underLimits(reported []*limitpb.Tenant, limits []*limitpb.Limit) []*limitpb
 		}
 	}
 	return slices.DeleteFunc(reported, func(t *limitpb.Tenant) bool { return t.Size == 0 && t.Rate == 0 })
+}
+
+// restrict removes what a listing says about keys outside a prefix. Of a limit around the prefix, only the values stay.
+func restrict(list *limitpb.ListResponse, prefix string) {
+	if prefix == "" {
+		return
+	}
+	list.Ignored = nil
+	list.Tenants = slices.DeleteFunc(list.Tenants, func(t *limitpb.Tenant) bool {
+		name, err := strconv.Unquote(`"` + t.Prefix + `"`)
+		return err != nil || !strings.HasPrefix(name, prefix)
+	})
+	var kept []*limitpb.Limit
+	for _, l := range list.Limits {
+		switch b := base(l.Pattern); {
+		case strings.HasPrefix(b, prefix):
+			kept = append(kept, l)
+		case strings.HasPrefix(prefix, b):
+			kept = append(kept, &limitpb.Limit{Pattern: l.Pattern, Values: l.Values})
+		}
+	}
+	list.Limits = kept
 }
 
 // tenant returns a prefix with the limits that apply to it as a whole.

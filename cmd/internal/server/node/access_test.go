@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/cmd/internal/server/roles/rolespb"
 )
 
 // audience is who may make a request while authentication is on.
@@ -27,6 +29,16 @@ const (
 	keyUser // users with permission for the keys
 	rootUser
 )
+
+// These add the holders of a built-in role to an audience.
+const (
+	monitorRole audience = 8 << iota
+	backupRole
+	joinRole
+)
+
+// roleUsers are named after the one role that each holds.
+var roleUsers = map[string]audience{"braid-monitor": monitorRole, "braid-backup": backupRole, "braid-join": joinRole}
 
 // accessRow is one request and who may make it. Requests are harmless: most name something that does not exist.
 type accessRow struct {
@@ -50,39 +62,43 @@ const (
 )
 
 // In base64, "aw==" is k, "bA==" l, "ZQ==" e, "ZS8x" e/1 and "eA==" x. Lease 1 exists, and has the key e/1.
+// PEER_URL is the node's own. So is JOIN_URL, which also marks the request as that of a joining node.
 var accessRows = []accessRow{
-	{kvService + "Range", `{"key":"aw=="}`, keyUser, false},
-	{kvService + "Range", `{"key":"aw==","serializable":true}`, keyUser, true},
-	{kvService + "RangeStream", `{"key":"aw=="}`, keyUser, false},
-	{kvService + "RangeStream", `{"key":"aw==","serializable":true}`, keyUser, true},
+	{kvService + "Range", `{"key":"aw=="}`, keyUser | backupRole, false},
+	{kvService + "Range", `{"key":"aw==","serializable":true}`, keyUser | backupRole, true},
+	{kvService + "RangeStream", `{"key":"aw=="}`, keyUser | backupRole, false},
+	{kvService + "RangeStream", `{"key":"aw==","serializable":true}`, keyUser | backupRole, true},
 	{kvService + "Put", `{"key":"aw=="}`, keyUser, false},
 	{kvService + "Put", `{"key":"eA==","ignore_value":true}`, keyUser, false},
 	{kvService + "DeleteRange", `{"key":"eA=="}`, keyUser, false},
 	{kvService + "Txn", `{"success":[{"request_put":{"key":"aw=="}}]}`, keyUser, false},
 	{kvService + "Txn", `{"compare":[{"key":"aw==","version":0}],"success":[{"request_put":{"key":"aw=="}}]}`, keyUser, false},
-	{kvService + "Txn", `{"success":[{"request_range":{"key":"aw=="}}]}`, keyUser, false},
-	{kvService + "Txn", `{"success":[{"request_range":{"key":"aw==","serializable":true}}]}`, keyUser, true},
+	{kvService + "Txn", `{"success":[{"request_range":{"key":"aw=="}}]}`, keyUser | backupRole, false},
+	{kvService + "Txn", `{"success":[{"request_range":{"key":"aw==","serializable":true}}]}`, keyUser | backupRole, true},
 	{kvService + "Compact", `{"revision":1000000}`, rootUser, false},
-	{watchMethod, `{"create_request":{"key":"aw=="}}`, keyUser, false},
+	{watchMethod, `{"create_request":{"key":"aw=="}}`, keyUser | backupRole, false},
 
 	{leaseService + "LeaseGrant", `{"ID":1,"TTL":600}`, anyUser, false},
 	{leaseService + "LeaseRevoke", `{"ID":99}`, anyUser, false},
 	{leaseService + "LeaseKeepAlive", `{"ID":1}`, keyUser, false},
 	{leaseService + "LeaseTimeToLive", `{"ID":1}`, anyUser, false},
-	{leaseService + "LeaseTimeToLive", `{"ID":1,"keys":true}`, keyUser, false},
-	{leaseService + "LeaseLeases", `{}`, keyUser, false},
+	{leaseService + "LeaseTimeToLive", `{"ID":1,"keys":true}`, keyUser | monitorRole | backupRole, false},
+	{leaseService + "LeaseLeases", `{}`, keyUser | monitorRole | backupRole, false},
 
 	{"/v3lockpb.Lock/Lock", `{"name":"bA==","lease":1}`, keyUser, false},
 	{"/v3lockpb.Lock/Unlock", `{"key":"eA=="}`, keyUser, false},
 	{"/v3electionpb.Election/Campaign", `{"name":"ZQ==","lease":1}`, keyUser, false},
 	{"/v3electionpb.Election/Proclaim", `{"leader":{"name":"ZQ==","key":"ZS8x","rev":1,"lease":1}}`, keyUser, false},
 	{"/v3electionpb.Election/Resign", `{"leader":{"name":"ZQ==","key":"ZS8x","rev":1,"lease":1}}`, keyUser, false},
-	{"/v3electionpb.Election/Leader", `{"name":"ZQ=="}`, keyUser, false},
-	{observeMethod, `{"name":"ZQ=="}`, keyUser, false},
+	{"/v3electionpb.Election/Leader", `{"name":"ZQ=="}`, keyUser | backupRole, false},
+	{observeMethod, `{"name":"ZQ=="}`, keyUser | backupRole, false},
 
 	{memberService + "MemberList", `{}`, anyUser, true},
 	{memberService + "MemberList", `{"linearizable":true}`, anyUser, false},
 	{memberService + "MemberAdd", `{"peerURLs":["PEER_URL"]}`, rootUser, false},
+	{memberService + "MemberAdd", `{"peerURLs":["JOIN_URL"]}`, rootUser | joinRole, false},
+	{memberService + "MemberAdd", `{"peerURLs":["JOIN_URL"],"isLearner":true}`, rootUser, false},
+	{memberService + "MemberUpdate", `{"ID":99,"peerURLs":["JOIN_URL"]}`, rootUser, false},
 	{memberService + "MemberUpdate", `{"ID":99,"peerURLs":["PEER_URL"]}`, rootUser, false},
 	{memberService + "MemberPromote", `{"ID":99}`, rootUser, false},
 	{memberService + "MemberRemove", `{"ID":99}`, rootUser, false},
@@ -93,7 +109,7 @@ var accessRows = []accessRow{
 	{maintService + "Defragment", `{}`, rootUser, true},
 	{maintService + "Hash", `{}`, rootUser, false},
 	{maintService + "HashKV", `{}`, rootUser, false},
-	{maintService + "Snapshot", `{}`, rootUser, false},
+	{maintService + "Snapshot", `{}`, rootUser | backupRole, false},
 	{maintService + "MoveLeader", `{"targetID":99}`, rootUser, false},
 	{maintService + "Downgrade", `{"version":"1.0"}`, rootUser, false},
 
@@ -102,22 +118,22 @@ var accessRows = []accessRow{
 	{authService + "AuthEnable", `{}`, rootUser, false},
 	{disableMethod, `{}`, rootUser, false},
 	{authService + "UserAdd", `{"name":"root","password":"pw"}`, rootUser, false},
-	{authService + "UserGet", `{"name":"none"}`, rootUser, false},
-	{authService + "UserList", `{}`, rootUser, false},
+	{authService + "UserGet", `{"name":"none"}`, rootUser | monitorRole, false},
+	{authService + "UserList", `{}`, rootUser | monitorRole, false},
 	{authService + "UserDelete", `{"name":"none"}`, rootUser, false},
 	{authService + "UserChangePassword", `{"name":"none","password":"pw"}`, rootUser, false},
 	{authService + "UserGrantRole", `{"user":"none","role":"keys"}`, rootUser, false},
 	{authService + "UserRevokeRole", `{"name":"none","role":"keys"}`, rootUser, false},
 	{authService + "RoleAdd", `{"name":"keys"}`, rootUser, false},
-	{authService + "RoleGet", `{"role":"none"}`, rootUser, false},
-	{authService + "RoleList", `{}`, rootUser, false},
+	{authService + "RoleGet", `{"role":"none"}`, rootUser | monitorRole, false},
+	{authService + "RoleList", `{}`, rootUser | monitorRole, false},
 	{authService + "RoleDelete", `{"role":"none"}`, rootUser, false},
 	{authService + "RoleGrantPermission", `{"name":"none","perm":{"key":"aw=="}}`, rootUser, false},
 	{authService + "RoleRevokePermission", `{"role":"none","key":"aw=="}`, rootUser, false},
 
-	{adminService + "ListRegions", `{}`, rootUser, true},
-	{adminService + "PDStatus", `{}`, rootUser, true},
-	{adminService + "ClusterStatus", `{}`, rootUser, true},
+	{adminService + "ListRegions", `{}`, rootUser | monitorRole, true},
+	{adminService + "PDStatus", `{}`, rootUser | monitorRole | backupRole | joinRole, true},
+	{adminService + "ClusterStatus", `{}`, rootUser | monitorRole, true},
 	{adminService + "TransferRegion", `{"region":99,"store":99}`, rootUser, false},
 	{adminService + "TransferPD", `{"store":99}`, rootUser, false},
 	{adminService + "SplitRegion", `{"key":"aw=="}`, rootUser, false},
@@ -130,20 +146,25 @@ var accessRows = []accessRow{
 	{adminService + "RemoveStores", `{"stores":[99]}`, rootUser, false},
 	{adminService + "PauseScheduler", `{"resume":true}`, rootUser, false},
 	{adminService + "SetRegionReplicas", `{"replicas":4}`, rootUser, false},
-	{adminService + "SchedulerStatus", `{}`, rootUser, false},
-	{adminService + "ExplainRegion", `{"key":"aw=="}`, rootUser, false},
+	{adminService + "SchedulerStatus", `{}`, rootUser | monitorRole, false},
+	{adminService + "ExplainRegion", `{"key":"aw=="}`, rootUser | monitorRole, false},
 	{adminService + "Convert", `{}`, rootUser, false},
-	{"/braid.usage.v1.Usage/Measure", `{}`, rootUser, false},
-	{"/braid.limit.v1.Limits/List", `{}`, rootUser, false},
+	{"/braid.usage.v1.Usage/Measure", `{}`, rootUser | monitorRole | backupRole, false},
+	{"/braid.limit.v1.Limits/List", `{}`, rootUser | monitorRole | backupRole, false},
+	{"/braid.usage.v1.Usage/Measure", `{"prefix":"aw=="}`, keyUser | monitorRole | backupRole, false},
+	{"/braid.limit.v1.Limits/List", `{"prefix":"aw=="}`, keyUser | monitorRole | backupRole, false},
 	{"/braid.limit.v1.Limits/Measure", `{}`, rootUser, false},
 	{"/braid.recovery.v1.Recovery/Step", `{"lost":[99]}`, rootUser, false},
-	{"/braid.backup.v1.Backup/Export", `{}`, rootUser, false},
+	{"/braid.backup.v1.Backup/Export", `{}`, rootUser | backupRole, false},
 	{"/braid.integrity.v1.Integrity/Verify", `{"keep":"none"}`, rootUser, false},
-	{"/braid.standby.v1.Standby/Status", `{}`, rootUser, true},
+	{"/braid.standby.v1.Standby/Status", `{}`, rootUser | monitorRole, true},
 	{"/braid.standby.v1.Standby/CutOver", `{}`, rootUser, false},
 	{"/braid.standby.v1.Standby/Abort", `{}`, rootUser, false},
 	{"/braid.standby.v1.Standby/Force", `{}`, rootUser, false},
-	{doctorMethod, `{}`, rootUser, true},
+	{doctorMethod, `{}`, rootUser | monitorRole, true},
+	{"/braid.roles.v1.Roles/List", `{}`, rootUser | monitorRole, false},
+	{"/braid.roles.v1.Roles/Enable", `{}`, rootUser, false},
+	{"/braid.roles.v1.Roles/Disable", `{}`, rootUser, false},
 
 	{"/grpc.health.v1.Health/Check", `{}`, everybody, true},
 	{"/grpc.health.v1.Health/List", `{}`, everybody, true},
@@ -158,7 +179,7 @@ type pageRow struct {
 
 var pageRows = map[string]pageRow{
 	"/v3/":     {},
-	"/status/": {[]string{"/status/", "/status/view", "/status/survey", "/status/index.html"}, rootUser},
+	"/status/": {[]string{"/status/", "/status/view", "/status/survey", "/status/index.html"}, rootUser | monitorRole},
 
 	"/version":    {[]string{"/version"}, everybody},
 	"/metrics":    {[]string{"/metrics"}, everybody},
@@ -191,6 +212,54 @@ const missedEnable = "missed enable"
 // TestAccess sends every request with every kind of credentials over every protocol: to a node that has missed that
 // authentication was enabled, to one that has missed a revocation, and to a current one.
 func TestAccess(t *testing.T) {
+	withEachTokenKind(t, func(f *accessFixture) {
+		f.checkRowsCoverServer()
+
+		f.lagBehind(func() error { return second(f.auth.AuthEnable(within(f.t), &pb.AuthEnableRequest{})) })
+		f.run(missedEnable, true, allCredentials, func(credential, audience) bool { return true })
+		f.lag.catchUp()
+
+		f.login("root", "keys", "nobody", "revoked")
+		f.lagBehind(f.revoke)
+		f.run("missed revocation", true, allCredentials, func(c credential, who audience) bool { return c.may(who, "root", "revoked") })
+		f.lag.catchUp()
+
+		f.login("root", "keys", "nobody") // a JWT is bound to the revision of the users
+		f.run("current", false, allCredentials, func(c credential, who audience) bool { return c.may(who, "root") })
+	})
+}
+
+// TestAccessOfRoles does the same as each built-in role: before root has enabled the roles, after that, and on a node
+// that has missed that they were disabled.
+func TestAccessOfRoles(t *testing.T) {
+	withEachTokenKind(t, func(f *accessFixture) {
+		users, roles := slices.Collect(maps.Keys(roleUsers)), rolespb.NewRolesClient(f.clients["root"].grpc)
+		var credentials []credential
+		for _, user := range users {
+			f.n.noError(second(f.auth.RoleAdd(within(f.t), &pb.AuthRoleAddRequest{Name: user})))
+			f.n.noError(second(f.auth.UserGrantRole(within(f.t), &pb.AuthUserGrantRoleRequest{User: user, Role: user})))
+			credentials = append(credentials, credential{token, user}, credential{certificate, user}, credential{password, user})
+		}
+		f.n.noError(second(f.auth.AuthEnable(within(f.t), &pb.AuthEnableRequest{})))
+		f.login(users...)
+		f.run("not enabled", false, credentials, func(c credential, who audience) bool { return c.may(who) })
+
+		f.n.noError(second(roles.Enable(within(f.t), &rolespb.Request{})))
+		f.login(users...)
+		enabled := func(c credential, who audience) bool { return c.may(who) || who&roleUsers[c.user] != 0 }
+		f.run("enabled", false, credentials, enabled)
+		for _, c := range append(credentials, credential{certificate, "root"}) { // flags hold secrets
+			if _, flags := f.get("/debug/pprof/cmdline", c); (string(flags) != os.Args[0]) != (c.user == "root") {
+				f.t.Errorf("%v sees the command line %q", c, flags)
+			}
+		}
+
+		f.lagBehind(func() error { return second(roles.Disable(within(f.t), &rolespb.Request{})) })
+		f.run("missed disable", true, credentials, enabled)
+	})
+}
+
+func withEachTokenKind(t *testing.T, test func(*accessFixture)) {
 	skipIfShort(t)
 	t.Parallel()
 	key := filepath.Join(t.TempDir(), "key")
@@ -200,26 +269,14 @@ func TestAccess(t *testing.T) {
 	for name, tokens := range map[string]string{"simple": "simple", "jwt": "jwt,sign-method=HS256,ttl=1h,priv-key=" + key} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f := newAccessFixture(t, tokens)
-			f.checkRowsCoverServer()
-
-			f.lagBehind(func() error { return second(f.auth.AuthEnable(within(t), &pb.AuthEnableRequest{})) })
-			f.run(missedEnable, true, func(credential, audience) bool { return true })
-			f.lag.catchUp()
-
-			f.login("root", "keys", "nobody", "revoked")
-			f.lagBehind(f.revoke)
-			f.run("missed revocation", true, func(c credential, who audience) bool { return c.may(who, "root", "revoked") })
-			f.lag.catchUp()
-
-			f.login("root", "keys", "nobody") // a JWT is bound to the revision of the users
-			f.run("current", false, func(c credential, who audience) bool { return c.may(who, "root") })
+			test(newAccessFixture(t, tokens))
 		})
 	}
 }
 
 // may reports whether credentials belong to an audience, given the users who have the root role.
 func (c credential) may(who audience, roots ...string) bool {
+	who &^= monitorRole | backupRole | joinRole
 	switch {
 	case who == everybody:
 		return true
@@ -234,11 +291,11 @@ func (c credential) may(who audience, roots ...string) bool {
 }
 
 // run checks every row. may is the verdict of the node's own settings.
-func (f *accessFixture) run(state string, lagging bool, may func(credential, audience) bool) {
+func (f *accessFixture) run(state string, lagging bool, credentials []credential, may func(credential, audience) bool) {
 	for _, row := range accessRows {
 		var wg sync.WaitGroup
-		wrong := make(chan string, 3*len(allCredentials))
-		for _, c := range allCredentials {
+		wrong := make(chan string, 3*len(credentials))
+		for _, c := range credentials {
 			for _, protocol := range f.protocols(row, c) {
 				want := []outcome{refused}
 				switch {
@@ -274,11 +331,11 @@ func (f *accessFixture) run(state string, lagging bool, may func(credential, aud
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	for _, c := range allCredentials { // the only page that reads keys (F6)
+	for _, c := range credentials { // the only page that reads keys (F6)
 		want := http.StatusUnauthorized
 		if lagging {
 			want = http.StatusServiceUnavailable
-		} else if may(c.seenBy("/status/usage"), rootUser) {
+		} else if may(c.seenBy("/status/usage"), rootUser|monitorRole) {
 			want = http.StatusOK
 		}
 		wg.Go(func() {
@@ -289,7 +346,7 @@ func (f *accessFixture) run(state string, lagging bool, may func(credential, aud
 	}
 	for _, page := range pageRows {
 		for _, path := range page.paths {
-			for _, c := range allCredentials {
+			for _, c := range credentials {
 				want := http.StatusUnauthorized
 				if may(c.seenBy(path), page.who) {
 					want = http.StatusOK

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -164,7 +165,7 @@ func newAccessFixture(t *testing.T, tokens string) *accessFixture {
 
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.Leaf)
-	ctx, users := within(t), []string{"root", "revoked", "keys", "nobody"}
+	ctx, users := within(t), slices.AppendSeq([]string{"root", "revoked", "keys", "nobody"}, maps.Keys(roleUsers))
 	for _, user := range append(users, "") {
 		client := accessClient{grpc: f.n.conn}
 		if user != "" {
@@ -293,11 +294,13 @@ func (f *accessFixture) describe(method string) (m protoreflect.MethodDescriptor
 
 // protocols are those that can carry a row's method with some credentials.
 func (f *accessFixture) protocols(row accessRow, c credential) []string {
-	if _, path := f.describe(row.method); path == "" || c.password() != "" {
+	if _, path := f.describe(row.method); path == "" || c.password() != "" || isJoin(row) {
 		return []string{"gRPC"}
 	}
 	return []string{"gRPC", "JSON", "WebSocket"}
 }
+
+func isJoin(row accessRow) bool { return strings.Contains(row.request, "JOIN_URL") }
 
 // call makes a request. It reads a stream up to its first message, a watch up to its first event, and a snapshot or
 // backup to its end, because only two may run at a time.
@@ -307,7 +310,10 @@ func (f *accessFixture) call(protocol string, row accessRow, c credential) (outc
 	open := map[string]func(context.Context, string, string, credential) (func() (string, error), error){
 		"gRPC": f.openGRPC, "JSON": f.openJSON, "WebSocket": f.openWebSocket,
 	}[protocol]
-	next, err := open(ctx, row.method, strings.ReplaceAll(row.request, "PEER_URL", f.peerURL()), c)
+	if isJoin(row) {
+		ctx = metadata.AppendToOutgoingContext(ctx, gateway.JoinMetadata, "1")
+	}
+	next, err := open(ctx, row.method, strings.NewReplacer("PEER_URL", f.peerURL(), "JOIN_URL", f.peerURL()).Replace(row.request), c)
 	var text string
 	if err == nil {
 		text, err = next()

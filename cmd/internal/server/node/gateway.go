@@ -20,6 +20,8 @@ import (
 	"braid/cmd/internal/server/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/server/diagnose/statuspage"
 	"braid/cmd/internal/server/limit/limitpb"
+	"braid/cmd/internal/server/roles"
+	"braid/cmd/internal/server/roles/rolespb"
 	"braid/cmd/internal/server/usage"
 	"braid/cmd/internal/server/usage/usagepb"
 	"braid/gateway"
@@ -74,6 +76,8 @@ func (n *Node) startGateway() error {
 		LiveBytes:      n.usage.LiveBytes, StoredBytes: n.store.Disk.StoredByAll,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.peers.Self, n.survey, n.usage, n.limits), ConfirmedPages: []string{usage.PagePath},
 		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe, ObserveKey: n.usage.Observe,
+		RoleMethods: roles.Methods(), PrefixMethods: []string{usagepb.Usage_Measure_FullMethodName, limitpb.Limits_List_FullMethodName},
+		Units: n.usage,
 		KeyedMetrics: gateway.KeyedMetrics{
 			ForRoot: n.limits.Metrics(!cfg.MetricsOmitTenants), ForAnyone: n.limits.Metrics(cfg.MetricsShowTenants),
 			NeedTLS: cfg.ClientTLS.ClientCertAuth || cfg.ClientTLS.TrustedCAFile != "",
@@ -84,6 +88,9 @@ func (n *Node) startGateway() error {
 			doctorpb.RegisterDoctorServer(s, n.survey)
 			limitpb.RegisterLimitsServer(s, n.limits)
 			usagepb.RegisterUsageServer(s, n.usage)
+			rolespb.RegisterRolesServer(s, &roles.Server{Users: n.users, SetEnabled: func(ctx context.Context, enabled bool) error {
+				return n.gateway.SetRolesEnabled(ctx, enabled)
+			}})
 			backups := &backup.Server{ClusterID: n.cluster, Source: n.router, Auth: n.users.Settings, Regions: n.oracle.Regions,
 				Replicas: replicas, Deletions: gateway.Deletions(n.watches, n.users), Logger: n.log}
 			backups.Register(s)

@@ -62,9 +62,13 @@ func (n *Node) openServices(dial transport.Config) error {
 		return err
 	}
 	n.router = n.newRouter()
+	permitScan := func(ctx context.Context, prefix []byte) (*gateway.Scan, error) {
+		return n.gateway.PermitScan(ctx, prefix)
+	}
 	n.usage = usage.New(usage.Config{
 		Peers: n.peers, NameOf: n.peering.NameOf, ReadPoint: n.oracle.ReadPoint, Regions: n.oracle.Regions, Sizes: n.engine.Sizes, Patience: n.requestTimeout(),
-		Replica: func(id pdpb.RegionID) (usage.Replica, bool) { r := n.host.Served(id); return r, r != nil },
+		Replica:    func(id pdpb.RegionID) (usage.Replica, bool) { r := n.host.Served(id); return r, r != nil },
+		PermitScan: permitScan,
 	})
 	n.openLeases()
 	n.openMembership()
@@ -81,7 +85,7 @@ func (n *Node) openServices(dial transport.Config) error {
 	n.limits = limit.New(limit.Config{
 		Peers: n.peers, NameOf: n.peering.NameOf, Leader: n.oracle.Leader, Writable: n.standby.Writable, Revision: n.current,
 		Range: n.router.Range, Permit: n.router.CheckPermit, Scan: n.usage.Scan, TimeToLive: n.leases.TimeToLive, RequestTimeout: n.requestTimeout(), Logger: n.log,
-		Gate: func() limit.Gate { return backlog(n) },
+		Gate: func() limit.Gate { return backlog(n) }, PermitScan: permitScan,
 	})
 	n.openDiagnostics()
 	n.superviseRepair()

@@ -16,6 +16,7 @@ import (
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/rpc/standbypb"
 	"braid/cmd/internal/server/limit/limitpb"
+	"braid/cmd/internal/server/roles/rolespb"
 	"braid/cmd/internal/server/usage"
 	"braid/cmd/internal/server/usage/usagepb"
 	"braid/gateway/auth"
@@ -58,7 +59,7 @@ func needOf(method string, req any) need {
 		usagepb.Usage_Measure_FullMethodName, limitpb.Limits_List_FullMethodName, limitpb.Limits_Measure_FullMethodName:
 		return needsData
 	case pb.Maintenance_Status_FullMethodName, pb.Maintenance_Alarm_FullMethodName, pb.Maintenance_Defragment_FullMethodName,
-		pb.Maintenance_MoveLeader_FullMethodName,
+		pb.Maintenance_MoveLeader_FullMethodName, rolespb.Roles_List_FullMethodName,
 		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName, pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName:
 		return needsUsers
 	case pb.Auth_Authenticate_FullMethodName, pb.Auth_AuthStatus_FullMethodName:

@@ -15,6 +15,7 @@ import (
 const (
 	// A version costs one unit and one for each 64 bytes of its key, so a response has at most about 1 MiB of names.
 	pageUnits, yieldUnits = 16384, 256
+	pageUnitBytes         = 64
 	pageTime              = 20 * time.Millisecond
 )
 
@@ -46,7 +47,7 @@ func (s *Service) page(ctx context.Context, req *usagepb.PageRequest) (*usagepb.
 			}
 			runtime.Gosched() // requests would otherwise wait for Go's preemption
 		}
-		units += 1 + len(v.Key)/64
+		units += 1 + len(v.Key)/pageUnitBytes
 		var single bool
 		row.Prefix, single = childOf(q, v.Key)
 		switch {
@@ -66,6 +67,7 @@ func (s *Service) page(ctx context.Context, req *usagepb.PageRequest) (*usagepb.
 	if !r.Owns(span) { // it may have been discarded during the read (X4)
 		return nil, errNotOwner
 	}
+	p.Bytes = int64(units) * pageUnitBytes
 	p.Nanoseconds = int64(time.Since(began))
 	return p, err
 }

@@ -30,6 +30,7 @@ func childOf(q *usagepb.Request, key []byte) (name []byte, single bool) {
 func add(to, r *usagepb.Row) *usagepb.Row {
 	to.Keys, to.LiveBytes, to.HistoryBytes = to.Keys+r.Keys, to.LiveBytes+r.LiveBytes, to.HistoryBytes+r.HistoryBytes
 	to.Reads, to.Writes, to.WaitSeconds = to.Reads+r.Reads, to.Writes+r.Writes, to.WaitSeconds+r.WaitSeconds
+	to.Units += r.Units
 	return to
 }
 

@@ -35,15 +35,40 @@ func (t rates) add(r *usagepb.Row) {
 	}
 }
 
+// addWithin is add, but counts a new child as excess once there are so many. It may change the row's name.
+func (t rates) addWithin(r *usagepb.Row, children int) {
+	if len(t) >= children && t[string(r.Prefix)] == nil {
+		r.Prefix = nil
+	}
+	t.add(r)
+}
+
+// divide turns sums into averages.
+func (t rates) divide(by float64) {
+	for _, r := range t {
+		r.Reads, r.Writes, r.WaitSeconds, r.Units = r.Reads/by, r.Writes/by, r.WaitSeconds/by, r.Units/by
+	}
+}
+
+// summedMax bounds the children that a scan tells apart, over all gateways and seconds.
+const summedMax = 32 * observedMax
+
 // busyMax bounds the names that every page request of a scan by requests carries.
 const busyMax = 1000
 
-func busiestFirst(a, b *usagepb.Row) int { return cmp.Compare(b.Reads+b.Writes, a.Reads+a.Writes) }
+// busiestFirst compares children by their units if that is the order, and otherwise by their requests.
+func busiestFirst(order usagepb.Order) func(a, b *usagepb.Row) int {
+	if order == usagepb.Order_UNITS {
+		return func(a, b *usagepb.Row) int { return cmp.Compare(b.Units, a.Units) }
+	}
+	return func(a, b *usagepb.Row) int { return cmp.Compare(b.Reads+b.Writes, a.Reads+a.Writes) }
+}
 
-// busiest returns the sorted names of at most top children with the most requests.
-func (t rates) busiest(top int) (names [][]byte) {
+// busiest returns the sorted names of at most top children with the most traffic.
+func (t rates) busiest(top int, order usagepb.Order) (names [][]byte) {
 	rows := slices.DeleteFunc(slices.Collect(maps.Values(t)), func(r *usagepb.Row) bool { return len(r.Prefix) == 0 })
-	slices.SortFunc(rows, func(a, b *usagepb.Row) int { return cmp.Or(busiestFirst(a, b), bytes.Compare(a.Prefix, b.Prefix)) })
+	byTraffic := busiestFirst(order)
+	slices.SortFunc(rows, func(a, b *usagepb.Row) int { return cmp.Or(byTraffic(a, b), bytes.Compare(a.Prefix, b.Prefix)) })
 	for _, r := range rows[:min(len(rows), top, busyMax)] {
 		names = append(names, r.Prefix)
 	}
@@ -80,14 +105,26 @@ func (m *meter) Observe(key []byte, write bool, waited time.Duration) {
 	if write {
 		r.Reads, r.Writes = 0, 1
 	}
+	m.count(key, &r)
+}
+
+// Observing implements gateway.UnitMeter.
+func (m *meter) Observing() bool { return m.active.Load() }
+
+// ObserveUnits implements gateway.UnitMeter.
+func (m *meter) ObserveUnits(key []byte, units int64) {
+	if len(key) > 0 {
+		m.count(key, &usagepb.Row{Units: float64(units)})
+	}
+}
+
+func (m *meter) count(key []byte, r *usagepb.Row) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for q, t := range m.watchers {
 		if bytes.HasPrefix(key, q.Prefix) {
-			if r.Prefix, _ = childOf(q, key); len(t) >= observedMax && t[string(r.Prefix)] == nil {
-				r.Prefix = nil
-			}
-			t.add(&r)
+			r.Prefix, _ = childOf(q, key)
+			t.addWithin(r, observedMax)
 		}
 	}
 }
@@ -103,26 +140,31 @@ func (m *meter) watch(ctx context.Context, q *usagepb.Request) (*usagepb.Report,
 	delete(m.watchers, q)
 	m.active.Store(len(m.watchers) > 0)
 	m.mu.Unlock()
-	seconds := time.Since(began).Seconds()
-	for _, r := range t {
-		r.Reads, r.Writes, r.WaitSeconds = r.Reads/seconds, r.Writes/seconds, r.WaitSeconds/seconds
-	}
-	return &usagepb.Report{Children: slices.Collect(maps.Values(t))}, err
+	t.divide(time.Since(began).Seconds())
+	return &usagepb.Report{Children: slices.Collect(maps.Values(t)), HasUnits: true}, err
 }
 
-// observe sums the rates of all gateways, and names the members that did not respond.
-func (s *Service) observe(ctx context.Context, q *usagepb.Request, sum rates) (unobserved []string) {
-	reports, failures := trafficCall.CallAll(ctx, s.cfg.Peers, s.cfg.Peers.Members(), q)
-	for _, report := range reports {
-		for _, r := range report.Children {
-			sum.add(r)
+// observe sums the rates of all gateways, a second at a time. It names the members that missed any in the report.
+func (c *scan) observe(ctx context.Context, sum rates) {
+	rounds := max(int((c.Query.Observe+observation-1)/observation), 1)
+	unobserved, hasUnits := map[string]bool{}, true
+	for i := 0; i < rounds && ctx.Err() == nil; i++ {
+		if i > 0 {
+			c.reportProgress()
+		}
+		reports, failures := trafficCall.CallAll(ctx, c.cfg.Peers, c.cfg.Peers.Members(), c.query)
+		for _, report := range reports {
+			hasUnits = hasUnits && report.HasUnits
+			for _, r := range report.Children {
+				sum.addWithin(r, summedMax)
+			}
+		}
+		for id := range failures {
+			unobserved[c.cfg.NameOf(id)] = true
 		}
 	}
-	for id := range failures {
-		unobserved = append(unobserved, s.cfg.NameOf(id))
-	}
-	slices.Sort(unobserved)
-	return unobserved
+	sum.divide(float64(rounds))
+	c.report.Unobserved, c.report.HasUnits = slices.Sorted(maps.Keys(unobserved)), hasUnits
 }
 
 func (t rates) addTo(report *usagepb.Report, q *usagepb.Request) {

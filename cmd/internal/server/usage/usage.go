@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sort"
 	"strings"
@@ -22,6 +23,7 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/usage/usagepb"
+	"braid/gateway"
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
 	"braid/mvcc"
@@ -30,6 +32,9 @@ import (
 
 // TopMax bounds the children that a report lists.
 const TopMax = 10000
+
+// ObserveMax bounds how long a scan counts requests.
+const ObserveMax = 10 * time.Minute
 
 // PagePath is where the status page asks for a scan. Unlike its other routes, it reads keys.
 const PagePath = "/status/usage"
@@ -57,6 +62,8 @@ type Config struct {
 	Sizes     func(_ mvcc.Span, from mvcc.Revision, newestOnly bool, fn func(v *mvcc.Version, size int64, live bool) bool) error
 	// Patience is how long a range may fail before it counts as missing.
 	Patience time.Duration
+	// PermitScan is gateway.Server.PermitScan.
+	PermitScan func(ctx context.Context, prefix []byte) (*gateway.Scan, error)
 }
 
 // Service is safe for concurrent use.
@@ -80,9 +87,11 @@ type Query struct {
 	Prefix     []byte
 	Exclude    [][]byte // sorted, disjoint and longer prefixes within Prefix, whose keys are not read
 	Depth, Top int
-	Order      usagepb.Order // REQUESTS needs Rates
+	Order      usagepb.Order // REQUESTS and UNITS need Rates
 	LiveOnly   bool          // ignore history
-	Rates      bool          // also observe requests, which takes a second
+	Rates      bool          // also observe requests, which takes Observe
+	Observe    time.Duration // rounded up to whole seconds, and at least one
+	Pacer      Pacer         // optional
 	// Share, unless zero, is the part of one core that all stores together spend on the scan.
 	Share    float64
 	Progress func(*usagepb.Report) // optional; the report is valid during the call
@@ -93,6 +102,9 @@ func (q Query) Check() error {
 	if q.Depth < 0 || q.Top < 0 || q.Top > TopMax {
 		return fmt.Errorf("depth must not be negative, and top must be from 0 to %d", TopMax)
 	}
+	if q.Observe < 0 || q.Observe > ObserveMax {
+		return fmt.Errorf("the time to observe must be from 0 to %v", ObserveMax)
+	}
 	if usagepb.Order_name[int32(q.Order)] == "" {
 		return fmt.Errorf("unknown order %d", q.Order)
 	}
@@ -102,12 +114,23 @@ func (q Query) Check() error {
 // Measure implements usagepb.UsageServer.
 func (s *Service) Measure(req *usagepb.Request, stream grpc.ServerStreamingServer[usagepb.Report]) error {
 	q := Query{Prefix: req.Prefix, Depth: int(req.Depth), Top: int(req.Top), Order: req.Order, LiveOnly: req.LiveOnly, Rates: true}
+	q.Observe = time.Duration(min(req.ObserveSeconds, math.MaxInt32)) * time.Second
 	if err := q.Check(); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
+	tenant, err := s.cfg.PermitScan(stream.Context(), q.Prefix)
+	if err != nil {
+		return err
+	}
+	if tenant != nil {
+		defer tenant.Close()
+		q.Pacer = tenant
+	}
 	q.Progress = func(r *usagepb.Report) { _ = stream.Send(r) } // a failure ends the stream's context
 	r, err := s.Scan(stream.Context(), q)
-	if err != nil {
+	if code := status.Code(err); code == codes.PermissionDenied || code == codes.ResourceExhausted { // of the Pacer
+		return err
+	} else if err != nil {
 		return status.Error(codes.Unavailable, err.Error())
 	}
 	return stream.Send(r)
@@ -134,6 +157,11 @@ func (s *Service) Scan(ctx context.Context, q Query) (*usagepb.Report, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
+	c := &scan{Service: s, Query: q, busy: map[raftid.StoreID]int{}, avoid: map[raftid.StoreID]time.Time{}}
+	if err := c.awaitTurn(ctx); err != nil {
+		return nil, err
+	}
+	c.charge(nil)
 	waiting, cancel := context.WithTimeout(ctx, s.cfg.Patience)
 	defer cancel()
 	point, err := s.cfg.ReadPoint(waiting)
@@ -141,36 +169,46 @@ func (s *Service) Scan(ctx context.Context, q Query) (*usagepb.Report, error) {
 		return nil, fmt.Errorf("measuring usage needs a quorum: %w", err)
 	}
 	req := &usagepb.Request{Prefix: q.Prefix, Depth: int64(q.Depth), Top: int64(q.Top), Order: q.Order, LiveOnly: q.LiveOnly}
+	byTraffic := q.Order == usagepb.Order_REQUESTS || q.Order == usagepb.Order_UNITS
+	if byTraffic {
+		req.Order = usagepb.Order_REQUESTS
+	}
 	spans := divide(q, s.cfg.Regions())
-	c := &scan{
-		Service: s, Query: q, query: req, cut: point.Cut, report: &usagepb.Report{Rest: &usagepb.Row{}, Order: q.Order},
-		progress: usagepb.Progress{Regions: int64(len(spans))}, busy: map[raftid.StoreID]int{}, avoid: map[raftid.StoreID]time.Time{},
-	}
+	c.query, c.cut, c.progress.Regions = req, point.Cut, int64(len(spans))
+	c.report = &usagepb.Report{Rest: &usagepb.Row{}, Order: q.Order}
 	r, edges, seen := c.report, make([][]*usagepb.Row, len(spans)), rates{}
-	var observer, workers errgroup.Group
-	if q.Rates && q.Order == usagepb.Order_REQUESTS {
+	var observer sync.WaitGroup
+	defer observer.Wait()
+	workers, working := errgroup.WithContext(ctx)
+	if q.Rates && byTraffic {
 		// The stores can keep the sizes of the busy children apart only if they know their names.
-		r.Unobserved = s.observe(ctx, req, seen)
-		req.Busy = seen.busiest(q.Top)
+		c.observe(ctx, seen)
+		req.Busy = seen.busiest(q.Top, q.Order)
 	} else if q.Rates {
-		observer.Go(func() error { r.Unobserved = s.observe(ctx, req, seen); return nil })
+		observing, stop := context.WithCancel(ctx)
+		defer stop()
+		observer.Go(func() { c.observe(observing, seen) })
 	}
-	if workers.SetLimit(1); q.Share == 0 {
+	if workers.SetLimit(1); q.Share == 0 && q.Pacer == nil {
 		workers.SetLimit(max(len(s.cfg.Peers.LiveMembers()), 1))
 	}
 	for i, span := range spans {
-		workers.Go(func() (err error) { edges[i], err = c.walk(ctx, span); return err })
+		workers.Go(func() (err error) { edges[i], err = c.walk(working, span); return err })
 	}
-	if err := cmp.Or(workers.Wait(), observer.Wait(), ctx.Err()); err != nil {
+	if err := workers.Wait(); err != nil {
+		return nil, err
+	}
+	observer.Wait()
+	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	rank(r, req, extend(nil, r, req, slices.Concat(edges...)...)...)
-	if r.Order == usagepb.Order_REQUESTS && len(r.Missing) == 0 { // otherwise their sizes may only be unknown
+	if byTraffic && r.Order == q.Order && len(r.Missing) == 0 { // otherwise their sizes may only be unknown
 		listAbsent(r, req)
 	}
 	seen.addTo(r, req)
-	if q.Order == usagepb.Order_REQUESTS {
-		slices.SortStableFunc(r.Children, busiestFirst)
+	if byTraffic {
+		slices.SortStableFunc(r.Children, busiestFirst(q.Order))
 	}
 	r.Total = add(&usagepb.Row{Prefix: q.Prefix}, r.Rest)
 	for _, child := range r.Children {
@@ -219,19 +257,25 @@ func regionAfter(regions []pdpb.Descriptor, key []byte) int {
 func (c *scan) walk(ctx context.Context, span mvcc.Span) (edges []*usagepb.Row, _ error) {
 	from, failures, progressed := int64(0), 0, time.Now()
 	for more := true; more; {
+		asked := time.Now()
+		if err := c.awaitTurn(ctx); err != nil {
+			return nil, err
+		}
+		progressed = progressed.Add(time.Since(asked)) // a wait for the rate is no failure of the range
 		regions, d := c.cfg.Regions(), pdpb.Descriptor{}
 		if i := regionAfter(regions, span.Start); i > 0 {
 			d = regions[i-1]
 		}
 		end, pause := span.Intersect(d.Span).End, time.Duration(0)
 		p, err := c.fetch(ctx, d.Peers, &usagepb.PageRequest{Query: c.query, Region: uint64(d.ID), Cut: uint64(c.cut), Start: span.Start, End: end, From: from})
+		c.charge(p)
 		c.mu.Lock()
 		r := c.report
 		if failures++; err == nil {
 			edges = extend(edges, r, c.query, p.Edges...)
 			rank(r, c.query, p.Inner.Children...)
 			add(r.Rest, p.Inner.Rest)
-			if p.Inner.Order != c.Order {
+			if p.Inner.Order != c.query.Order {
 				r.Order = usagepb.Order_SIZE
 			}
 			r.DirectBytes += p.Inner.DirectBytes
@@ -252,11 +296,8 @@ func (c *scan) walk(ctx context.Context, span mvcc.Span) (edges []*usagepb.Row, 
 				c.progress.RegionsDone++
 			}
 		}
-		if c.Progress != nil && time.Since(c.told) > progressEvery {
-			c.told = time.Now()
-			c.Progress(&usagepb.Report{Progress: &c.progress})
-		}
 		c.mu.Unlock()
+		c.reportProgress()
 		if err := task.Sleep(ctx, pause); err != nil {
 			return nil, err
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"runtime"
 	"slices"
 	"sort"
@@ -398,6 +399,66 @@ func TestOrderByRequests(t *testing.T) {
 		want := []string{"/t/12/ 112 4", "/t/absent 0 3", "/t/05/ 105 2", "/t/19/ 119 0"}
 		if !slices.Equal(got, want) || r.RestChildren != 17 || r.Total.Keys != 20 || r.Order != usagepb.Order_REQUESTS {
 			t.Errorf("got %q in %v, want %q", got, r, want)
+		}
+	})
+}
+
+// Two huge lists outrank many small requests, and count even if they miss the first second.
+func TestOrderByUnits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, []version{{"/t/big/k", 1, 900, true}, {"/t/chatty/k", 1, 50, true}, {"/t/lister/k", 1, 40, true}})
+		go func() {
+			time.Sleep(observation / 2)
+			for range 100 {
+				w.services[1].Observe([]byte("/t/chatty/k"), false, 0)
+				w.services[1].ObserveUnits([]byte("/t/chatty/k"), 1)
+			}
+			time.Sleep(2 * observation)
+			w.services[1].ObserveUnits([]byte("/t/lister/"), 1000)
+			w.services[2].ObserveUnits([]byte("/t/lister/"), 1000)
+		}()
+		r := w.scan(t, Query{Prefix: []byte("/t/"), Depth: 1, Top: 2, Order: usagepb.Order_UNITS, Rates: true, Observe: 3500 * time.Millisecond})
+		var got []string
+		for _, child := range r.Children {
+			got = append(got, fmt.Sprintf("%s %d %.0f %.0f", child.Prefix, child.LiveBytes, child.Reads, child.Units))
+		}
+		want := []string{"/t/lister/ 40 0 500", "/t/chatty/ 50 25 25"}
+		if !slices.Equal(got, want) || r.Total.Units != 525 || r.Order != usagepb.Order_UNITS || !r.HasUnits {
+			t.Errorf("got %q in %v, want %q", got, r, want)
+		}
+	})
+}
+
+// slowPacer makes each turn wait for longer than a range may fail, and refuses after some.
+type slowPacer struct {
+	turns int
+	bytes int64
+}
+
+func (p *slowPacer) Await(context.Context) error {
+	time.Sleep(2 * patience)
+	if p.turns--; p.turns < 0 {
+		return os.ErrPermission
+	}
+	return nil
+}
+
+func (p *slowPacer) Charge(bytes int64) { p.bytes += bytes }
+
+func TestPacedScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, []version{{"/t/a", 2, 9, true}, {"/t/a", 1, 9, false}, {"/t/z", 1, 9, true}}, "/t/m")
+		pacer, told, silence := &slowPacer{turns: 3}, time.Now(), time.Duration(0)
+		q := Query{Prefix: []byte("/t/"), Pacer: pacer, Progress: func(*usagepb.Report) {
+			silence, told = max(silence, time.Since(told)), time.Now()
+		}}
+		r := w.scan(t, q)
+		if r.Total.Keys != 2 || len(r.Missing) > 0 || pacer.turns != 0 || pacer.bytes != 3*pageUnitBytes || silence == 0 || silence > 2*progressEvery {
+			t.Errorf("got %v with %+v, and no progress for %v", r, pacer, silence)
+		}
+		pacer.turns = 2
+		if r, err := w.services[1].Scan(t.Context(), q); !errors.Is(err, os.ErrPermission) {
+			t.Errorf("with a refused page: %v, %v", r, err)
 		}
 	})
 }

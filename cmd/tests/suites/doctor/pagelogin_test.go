@@ -51,7 +51,7 @@ func TestPageWithClientCertificate(t *testing.T) {
 	// A browser would ask the other user for a password, and wait.
 	config := tc.Value(reader.TLS())(t)
 	config.RootCAs.AppendCertsFromPEM(read(c.TLS.CertFile))
-	if text := tc.Value(tc.Fetch(bounds.Context(t), config, n.ClientURL()+"/status/"))(t); !strings.Contains(text, "requires the root role: etcdserver: permission denied") {
+	if text := tc.Value(tc.Fetch(bounds.Context(t), config, n.ClientURL()+"/status/"))(t); !strings.Contains(text, "or the root role: etcdserver: permission denied") {
 		t.Errorf("a user without the root role got %.200s", text)
 	}
 }

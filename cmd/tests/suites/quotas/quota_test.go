@@ -298,10 +298,12 @@ func TestCommands(t *testing.T) {
 	c.AddUser("user", "user", tc.AllKeys)
 	c.EnableAuth("root")
 	kv = c.dial(c.Nodes[0], "root")
-	for _, args := range [][]string{{"set", "/a/", "--size", "1TiB"}, {"remove", "/a/"}, {"list"}} {
+	for _, args := range [][]string{{"set", "/a/", "--size", "1TiB"}, {"remove", "/a/"}} {
 		fails(1, "the user needs the root role", append(args, "--user=user:user")...)
 		fails(1, "pass --user", args...)
 	}
+	fails(1, "pass --user", "list")
+	c.run("limit", "list", "--user=user:user") // it may read all keys
 	user, key := c.dial(c.Nodes[0], "user"), "__braid/limits//a/"
 	lease := tc.Value(user.Grant(bounds.Context(t), 600))(t).ID
 	_, attach := user.Put(bounds.Context(t), key, "", clientv3.WithIgnoreValue(), clientv3.WithLease(lease))

@@ -314,6 +314,7 @@ func TestRefusals(t *testing.T) {
 	expect(`a\x4`, 2, `write a byte as \xNN`)
 	expect("--depth=-1", 2, "must not be negative")
 	expect("--depth=deep", 2, "--depth")
+	expect("--observe=1h", 2, "from 0 to 10m")
 	expect("--top=10001", 2, "from 0 to 10000")
 
 	tc.Must(t, c.Nodes[1].Pause())
@@ -325,7 +326,8 @@ func TestRefusals(t *testing.T) {
 	bounds.Eventually(t, "a write", func(context.Context) error { return tc.ErrOf(c.client.Put(ctx, "k", "")) })
 	c.EnableAuth("secret")
 	expect("/t/", 1, "pass --user")
-	expect("/t/ --user=tenant:secret", 1, "needs the root role")
+	expect("/ --user=tenant:secret", 1, "needs the root role")
+	c.Admin("usage", "/t/", "--user=tenant:secret")
 	if got := tc.Parse[report](t, c.Admin("usage", "--user=root:secret", "-o", "json")); got.Total.Keys != 1 {
 		t.Errorf("as root: %v", got)
 	}

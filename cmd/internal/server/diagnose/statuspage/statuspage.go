@@ -48,6 +48,11 @@ type Source interface {
 	History(context.Context, *doctorpb.HistoryRequest) []*doctorpb.History
 }
 
+// Limits lists the limits of a prefix. *limit.Service is one.
+type Limits interface {
+	ListPrefix(ctx context.Context, prefix []byte) (*limitpb.ListResponse, error)
+}
+
 type snapshot struct {
 	*doctor.Cluster
 	diagnosis doctor.Diagnosis
@@ -58,13 +63,13 @@ type page struct {
 	self      raftid.StoreID
 	source    Source
 	usage     *usage.Service
-	limits    limitpb.LimitsServer
+	limits    Limits
 	latest    atomic.Pointer[snapshot]
 	examining chan struct{} // a lock whose wait can be cancelled
 }
 
 // New returns the handler for /status/ of the member self.
-func New(self raftid.StoreID, source Source, sizes *usage.Service, limits limitpb.LimitsServer) http.Handler {
+func New(self raftid.StoreID, source Source, sizes *usage.Service, limits Limits) http.Handler {
 	p := &page{self: self, source: source, usage: sizes, limits: limits, examining: make(chan struct{}, 1)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status/view", p.serveView)
@@ -109,8 +114,8 @@ func (p *page) serveUsage(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	view := usageview.New(report)
-	view.CheckOrder(order, report.Order)
-	view.AddTenants(p.limits.List(r.Context(), &limitpb.ListRequest{}))
+	view.CheckOrder(order, report)
+	view.AddTenants(p.limits.ListPrefix(r.Context(), prefix))
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(view) // fails only if the viewer has gone
 }

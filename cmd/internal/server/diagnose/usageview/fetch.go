@@ -20,15 +20,15 @@ func Fetch(ctx context.Context, conn *grpc.ClientConn, q usage.Query, timeout ti
 	defer cancel()
 	watchdog := time.AfterFunc(timeout, cancel)
 	defer watchdog.Stop()
-	req := &usagepb.Request{Prefix: q.Prefix, Depth: int64(q.Depth), Top: int64(q.Top), Order: q.Order}
+	req := &usagepb.Request{Prefix: q.Prefix, Depth: int64(q.Depth), Top: int64(q.Top), Order: q.Order, ObserveSeconds: int64(math.Ceil(q.Observe.Seconds()))}
 	stream, err := usagepb.NewUsageClient(conn).Measure(ctx, req, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 	for err == nil {
 		var r *usagepb.Report
 		if r, err = stream.Recv(); err == nil && r.Progress == nil {
 			watchdog.Reset(timeout)
 			v := New(r)
-			v.CheckOrder(q.Order, r.Order)
-			v.AddTenants(limitpb.NewLimitsClient(conn).List(ctx, &limitpb.ListRequest{}))
+			v.CheckOrder(q.Order, r)
+			v.AddTenants(limitpb.NewLimitsClient(conn).List(ctx, &limitpb.ListRequest{Prefix: q.Prefix}))
 			return v, nil
 		} else if p := r.GetProgress(); p.GetRegions() > 1 {
 			progress(p.RegionsDone, p.Regions)

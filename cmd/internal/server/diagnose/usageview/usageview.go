@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"text/tabwriter"
+	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
 
@@ -39,7 +40,7 @@ func ParsePrefix(s string) (prefix []byte, _ error) {
 func ParseOrder(s string) (usagepb.Order, error) {
 	order, known := usagepb.Order_value[strings.ToUpper(s)]
 	if !known {
-		return 0, fmt.Errorf("cannot sort by %q: use size, keys, history or requests", s)
+		return 0, fmt.Errorf("cannot sort by %q: use size, keys, history, requests or units", s)
 	}
 	return usagepb.Order(order), nil
 }
@@ -72,23 +73,29 @@ type row struct {
 	Reads        float64 `json:"readsPerSecond"`
 	Writes       float64 `json:"writesPerSecond"`
 	Wait         float64 `json:"meanWaitSeconds"`
+	// Units is absent while a member runs a release that counts none.
+	Units *float64 `json:"unitsPerSecond,omitempty"`
 	// Tenant is set if the prefix has a quota or a rate.
 	Tenant *limitpb.Tenant `json:"tenant,omitempty"`
 }
 
-func newRow(r *usagepb.Row) row {
+func newRow(r *usagepb.Row, hasUnits bool) row {
 	wait := r.WaitSeconds / max(r.Reads+r.Writes, 1e-9)
-	return row{doctor.Printable(string(r.Prefix)), r.SingleKey, r.Keys, r.LiveBytes, r.HistoryBytes, r.Reads, r.Writes, wait, nil}
+	var units *float64
+	if hasUnits {
+		units = new(r.Units)
+	}
+	return row{doctor.Printable(string(r.Prefix)), r.SingleKey, r.Keys, r.LiveBytes, r.HistoryBytes, r.Reads, r.Writes, wait, units, nil}
 }
 
 // New converts a final report.
 func New(r *usagepb.Report) *View {
-	v := &View{newRow(r.Total), []row{}, newRow(r.Rest), r.RestChildren, len(r.Missing) == 0, []string{}, nil}
+	v := &View{newRow(r.Total, r.HasUnits), []row{}, newRow(r.Rest, r.HasUnits), r.RestChildren, len(r.Missing) == 0, []string{}, nil}
 	if b := r.Busiest; b != nil {
 		v.Busiest = &rates{doctor.Printable(string(b.Prefix)), b.SingleKey, b.Reads, b.Writes}
 	}
 	for _, child := range r.Children {
-		v.Children = append(v.Children, newRow(child))
+		v.Children = append(v.Children, newRow(child, r.HasUnits))
 	}
 	for _, m := range r.Missing {
 		v.Warnings = append(v.Warnings, fmt.Sprintf("the sizes leave out %s: %s", doctor.Span(m.Start, m.End), doctor.Printable(m.Error)))
@@ -103,8 +110,11 @@ func New(r *usagepb.Report) *View {
 }
 
 // CheckOrder warns if a report is not in the requested order.
-func (v *View) CheckOrder(requested, got usagepb.Order) {
-	if got != requested {
+func (v *View) CheckOrder(requested usagepb.Order, r *usagepb.Report) {
+	if requested == usagepb.Order_UNITS && !r.HasUnits {
+		v.Warnings = append(v.Warnings, "a member's release counts no units, so the order leaves out its requests")
+	}
+	if r.Order != requested {
 		v.Warnings = append(v.Warnings, "a member's release can only sort by size, so small prefixes may be missing from the list")
 	}
 }
@@ -120,13 +130,25 @@ func (v *View) BusiestLine() string {
 	return fmt.Sprintf("the busiest prefix is not listed: %s has %.0f requests/s; see --sort requests\n", quote(b.Prefix), b.Reads+b.Writes)
 }
 
-// WriteTable puts the names last, because they have any length.
+// paddedNameMax keeps one long name from pushing the last column of all rows off the screen.
+const paddedNameMax = 60
+
+// WriteTable puts the units after the names, because scripts read the other columns by their position.
 func (v *View) WriteTable(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	line := func(r row, name string) {
-		fmt.Fprintf(w, "%d\t%s\t%s\t%.0f\t%.0f\t%.1fms\t  %s\n", r.Keys, humanize.IBytes(uint64(r.LiveBytes)), humanize.IBytes(uint64(r.HistoryBytes)), r.Reads, r.Writes, 1000*r.Wait, name)
+	width := len("other keys")
+	for _, r := range v.Children {
+		width = max(width, min(utf8.RuneCountInString(quote(r.Prefix)), paddedNameMax))
 	}
-	fmt.Fprintln(w, "KEYS\tLIVE\tHISTORY\tREADS/S\tWRITES/S\tWAIT\t  PREFIX")
+	line := func(r row, name string) {
+		units := "-"
+		if r.Units != nil {
+			units = fmt.Sprintf("%.0f", *r.Units)
+		}
+		fmt.Fprintf(w, "%d\t%s\t%s\t%.0f\t%.0f\t%.1fms\t  %-*s  %7s\n", r.Keys, humanize.IBytes(uint64(r.LiveBytes)), humanize.IBytes(uint64(r.HistoryBytes)),
+			r.Reads, r.Writes, 1000*r.Wait, width, name, units)
+	}
+	fmt.Fprintf(w, "KEYS\tLIVE\tHISTORY\tREADS/S\tWRITES/S\tWAIT\t  %-*s  UNITS/S\n", width, "PREFIX")
 	for _, r := range v.Children {
 		line(r, quote(r.Prefix))
 	}

@@ -36,15 +36,15 @@ func TestAPatternGetsAHint(t *testing.T) {
 func TestTable(t *testing.T) {
 	var out strings.Builder
 	err := New(&usagepb.Report{
-		Children: []*usagepb.Row{{Prefix: []byte("/a\t\x1b[2J\"\xff\n/"), Keys: 2, LiveBytes: 2048, HistoryBytes: 9, Reads: 1, Writes: 3, WaitSeconds: 0.01}},
+		Children: []*usagepb.Row{{Prefix: []byte("/a\t\x1b[2J\"\xff\n/"), Keys: 2, LiveBytes: 2048, HistoryBytes: 9, Reads: 1, Writes: 3, WaitSeconds: 0.01, Units: 260}},
 		Rest:     &usagepb.Row{Keys: 7, LiveBytes: 70}, RestChildren: 7, Total: &usagepb.Row{Keys: 9, LiveBytes: 2118, HistoryBytes: 9},
-		Missing: []*usagepb.Range{{Start: []byte("m\n"), Error: "no\treplica"}}, Unobserved: []string{"n2", "n\r3"},
+		Missing: []*usagepb.Range{{Start: []byte("m\n"), Error: "no\treplica"}}, Unobserved: []string{"n2", "n\r3"}, HasUnits: true,
 	}).WriteTable(&out)
 	want := `
-  KEYS     LIVE  HISTORY  READS/S  WRITES/S   WAIT  PREFIX
-     2  2.0 KiB      9 B        1         3  2.5ms  "/a\t\x1b[2J\"\xff\n/"
-     7     70 B      0 B        0         0  0.0ms  7 more
-     9  2.1 KiB      9 B        0         0  0.0ms  total
+  KEYS     LIVE  HISTORY  READS/S  WRITES/S   WAIT  PREFIX                  UNITS/S
+     2  2.0 KiB      9 B        1         3  2.5ms  "/a\t\x1b[2J\"\xff\n/"      260
+     7     70 B      0 B        0         0  0.0ms  7 more                        0
+     9  2.1 KiB      9 B        0         0  0.0ms  total                         0
 warning: the sizes leave out ["m\n", end): no\treplica
 warning: the rates leave out members that are down or busy: n2, n\r3
 `
@@ -56,8 +56,17 @@ warning: the rates leave out members that are down or busy: n2, n\r3
 func TestRequestsForAbsentKeysHaveARow(t *testing.T) {
 	var out strings.Builder
 	err := New(&usagepb.Report{Rest: &usagepb.Row{Reads: 3}, Total: &usagepb.Row{Reads: 3}}).WriteTable(&out)
-	if err != nil || !strings.Contains(out.String(), "0.0ms  other keys\n") {
+	if err != nil || !strings.Contains(out.String(), "0.0ms  other keys        -\n") {
 		t.Errorf("%v:\n%s", err, &out)
+	}
+}
+
+func TestUnknownUnitsAreNotZero(t *testing.T) {
+	r := &usagepb.Report{Rest: &usagepb.Row{}, Total: &usagepb.Row{Units: 7}, Order: usagepb.Order_UNITS}
+	v := New(r)
+	v.CheckOrder(usagepb.Order_UNITS, r)
+	if v.Total.Units != nil || len(v.Warnings) != 1 {
+		t.Errorf("%+v", v)
 	}
 }
 

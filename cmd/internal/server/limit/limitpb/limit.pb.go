@@ -25,7 +25,9 @@ const (
 )
 
 type ListRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Restricts the response to what applies to keys with this prefix. A user who may read them may ask.
+	Prefix        []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -58,6 +60,13 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
 	return file_cmd_internal_server_limit_limitpb_limit_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ListRequest) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
 }
 
 type MeasureRequest struct {
@@ -481,6 +490,7 @@ type Update struct {
 	Members       int64                  `protobuf:"varint,4,opt,name=members,proto3" json:"members,omitempty"`                                                                          // that share each rate
 	Term          uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`                                                                                // of the leader
 	Sequence      uint64                 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`                                                                        // orders the updates of a term
+	Prefix        []byte                 `protobuf:"bytes,7,opt,name=prefix,proto3" json:"prefix,omitempty"`                                                                             // of the tenants that are asked for; ignored by release 0.9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -555,6 +565,13 @@ func (x *Update) GetSequence() uint64 {
 		return x.Sequence
 	}
 	return 0
+}
+
+func (x *Update) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
 }
 
 // Counters cover the time since a member's last Update.
@@ -646,8 +663,9 @@ var File_cmd_internal_server_limit_limitpb_limit_proto protoreflect.FileDescript
 
 const file_cmd_internal_server_limit_limitpb_limit_proto_rawDesc = "" +
 	"\n" +
-	"-cmd/internal/server/limit/limitpb/limit.proto\x12\x0ebraid.limit.v1\"\r\n" +
-	"\vListRequest\"*\n" +
+	"-cmd/internal/server/limit/limitpb/limit.proto\x12\x0ebraid.limit.v1\"%\n" +
+	"\vListRequest\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\fR\x06prefix\"*\n" +
 	"\x0eMeasureRequest\x12\x18\n" +
 	"\apattern\x18\x01 \x01(\tR\apattern\"\xa5\x01\n" +
 	"\fListResponse\x12-\n" +
@@ -685,14 +703,15 @@ const file_cmd_internal_server_limit_limitpb_limit_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a7\n" +
 	"\tBaseEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x90\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xa8\x02\n" +
 	"\x06Update\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x04R\x06leader\x12-\n" +
 	"\x06limits\x18\x02 \x03(\v2\x15.braid.limit.v1.LimitR\x06limits\x12:\n" +
 	"\x06demand\x18\x03 \x03(\v2\".braid.limit.v1.Update.DemandEntryR\x06demand\x12\x18\n" +
 	"\amembers\x18\x04 \x01(\x03R\amembers\x12\x12\n" +
 	"\x04term\x18\x05 \x01(\x04R\x04term\x12\x1a\n" +
-	"\bsequence\x18\x06 \x01(\x04R\bsequence\x1a9\n" +
+	"\bsequence\x18\x06 \x01(\x04R\bsequence\x12\x16\n" +
+	"\x06prefix\x18\a \x01(\fR\x06prefix\x1a9\n" +
 	"\vDemandEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\x9c\x04\n" +

@@ -1,5 +1,5 @@
-// Package join adds a node to a running cluster through the client API, for --join. It needs the rights of
-// "etcdctl member add". Package peering then claims the member's id, as for a member that an operator has added.
+// Package join adds a node to a running cluster through the client API, for --join. It needs the role
+// braid-join or root. Package peering then claims the member's id, as for a member that an operator has added.
 //
 // Each attempt decides from the member list alone, so it can be interrupted and repeated.
 package join
@@ -23,6 +23,7 @@ import (
 	"braid/cmd/internal/base/endpoint"
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/adminpb"
+	"braid/gateway"
 	"braid/internal/raftid"
 )
 
@@ -33,15 +34,7 @@ const (
 	addTimeout    = 10 * time.Second
 	retryInterval = 500 * time.Millisecond
 	logInterval   = 10 * time.Second
-
-	// markKey is the gRPC metadata that marks an addition as that of a running node.
-	markKey = "braid-join"
 )
-
-// Requested reports whether an incoming MemberAdd comes from the node that it adds.
-func Requested(ctx context.Context) bool {
-	return len(metadata.ValueFromIncomingContext(ctx, markKey)) > 0
-}
 
 // Joiner obtains a member id for a candidate.
 type Joiner struct {
@@ -145,7 +138,7 @@ func (j *Joiner) add(ctx context.Context, url string, cluster Cluster) (added *p
 		j.checked = true
 	}
 	err = j.Connect.Call(ctx, url, addTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-		resp, err := pb.NewClusterClient(conn).MemberAdd(metadata.AppendToOutgoingContext(ctx, markKey, "1", nameKey, j.Name), &pb.MemberAddRequest{PeerURLs: j.PeerURLs})
+		resp, err := pb.NewClusterClient(conn).MemberAdd(metadata.AppendToOutgoingContext(ctx, gateway.JoinMetadata, "1", nameKey, j.Name), &pb.MemberAddRequest{PeerURLs: j.PeerURLs})
 		added = resp.GetMember()
 		return err
 	})
@@ -161,7 +154,7 @@ func (j *Joiner) classify(err error) error {
 	case text == rpctypes.ErrAuthFailed.Error():
 		return refusal{fmt.Errorf("%s; %s", text, cmp.Or(j.passwordHint, "check --join-user and its password"))}
 	case code == codes.PermissionDenied, text == rpctypes.ErrUserEmpty.Error(), text == rpctypes.ErrUserNotFound.Error():
-		return refusal{fmt.Errorf("%s; --join-user or --join-cert must name a user with the root role", text)}
+		return refusal{fmt.Errorf("%s; --join-user or --join-cert must name a user with the root role, or with braid-join once \"braid roles enable\" has run", text)}
 	case endpoint.Misconfigured(err):
 		return refusal{fmt.Errorf("%s; check the scheme of --join, and --join-cacert and --join-cert", text)}
 	case text == rpctypes.ErrMemberBadURLs.Error():

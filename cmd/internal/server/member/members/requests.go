@@ -11,6 +11,7 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/server/member/join"
+	"braid/gateway"
 	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
@@ -191,7 +192,7 @@ func (s *Service) check(ctx context.Context, v placement.View, cmd *pdpb.Command
 	}
 	if s.cfg.Strict {
 		checkStrict := membership.CheckStrict
-		if cmd.Kind == pdpb.AddMember && join.Requested(ctx) {
+		if cmd.Kind == pdpb.AddMember && gateway.IsJoin(ctx) {
 			checkStrict = membership.CheckJoin
 		}
 		if err := checkStrict(v.Directory.Cluster, cmd, s.cfg.Peers.Self, s.cfg.Connected); err != nil {

@@ -31,6 +31,7 @@ const (
 	Order_KEYS     Order = 1
 	Order_HISTORY  Order = 2
 	Order_REQUESTS Order = 3
+	Order_UNITS    Order = 4 // stores get REQUESTS, which release 0.9 knows too
 )
 
 // Enum value maps for Order.
@@ -40,12 +41,14 @@ var (
 		1: "KEYS",
 		2: "HISTORY",
 		3: "REQUESTS",
+		4: "UNITS",
 	}
 	Order_value = map[string]int32{
 		"SIZE":     0,
 		"KEYS":     1,
 		"HISTORY":  2,
 		"REQUESTS": 3,
+		"UNITS":    4,
 	}
 )
 
@@ -84,9 +87,10 @@ type Request struct {
 	LiveOnly bool                   `protobuf:"varint,4,opt,name=live_only,json=liveOnly,proto3" json:"live_only,omitempty"`
 	Order    Order                  `protobuf:"varint,5,opt,name=order,proto3,enum=braid.usage.v1.Order" json:"order,omitempty"` // ignored by releases through 0.8
 	// With REQUESTS, in a PageRequest: the names of the children that rank above all others, sorted.
-	Busy          [][]byte `protobuf:"bytes,6,rep,name=busy,proto3" json:"busy,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Busy           [][]byte `protobuf:"bytes,6,rep,name=busy,proto3" json:"busy,omitempty"`
+	ObserveSeconds int64    `protobuf:"varint,7,opt,name=observe_seconds,json=observeSeconds,proto3" json:"observe_seconds,omitempty"` // for how long requests are counted; at least 1, and ignored by release 0.9
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Request) Reset() {
@@ -161,6 +165,13 @@ func (x *Request) GetBusy() [][]byte {
 	return nil
 }
 
+func (x *Request) GetObserveSeconds() int64 {
+	if x != nil {
+		return x.ObserveSeconds
+	}
+	return 0
+}
+
 // Row describes the keys with a prefix, or one key.
 type Row struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
@@ -173,6 +184,7 @@ type Row struct {
 	Reads         float64 `protobuf:"fixed64,6,opt,name=reads,proto3" json:"reads,omitempty"`
 	Writes        float64 `protobuf:"fixed64,7,opt,name=writes,proto3" json:"writes,omitempty"`
 	WaitSeconds   float64 `protobuf:"fixed64,8,opt,name=wait_seconds,json=waitSeconds,proto3" json:"wait_seconds,omitempty"` // summed over the requests
+	Units         float64 `protobuf:"fixed64,9,opt,name=units,proto3" json:"units,omitempty"`                                // as rates charge them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -263,6 +275,13 @@ func (x *Row) GetWaitSeconds() float64 {
 	return 0
 }
 
+func (x *Row) GetUnits() float64 {
+	if x != nil {
+		return x.Units
+	}
+	return 0
+}
+
 type Report struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Progress      *Progress              `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"` // if set, nothing else is
@@ -275,6 +294,7 @@ type Report struct {
 	Unobserved    []string               `protobuf:"bytes,8,rep,name=unobserved,proto3" json:"unobserved,omitempty"`                       // members whose requests the rates leave out
 	DirectBytes   int64                  `protobuf:"varint,9,opt,name=direct_bytes,json=directBytes,proto3" json:"direct_bytes,omitempty"` // live bytes of all children that are single keys
 	Order         Order                  `protobuf:"varint,10,opt,name=order,proto3,enum=braid.usage.v1.Order" json:"order,omitempty"`     // SIZE instead of the requested one, if a store did not know that
+	HasUnits      bool                   `protobuf:"varint,11,opt,name=has_units,json=hasUnits,proto3" json:"has_units,omitempty"`         // no member that was observed runs release 0.9, which counts none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -377,6 +397,13 @@ func (x *Report) GetOrder() Order {
 		return x.Order
 	}
 	return Order_SIZE
+}
+
+func (x *Report) GetHasUnits() bool {
+	if x != nil {
+		return x.HasUnits
+	}
+	return false
 }
 
 type Progress struct {
@@ -592,6 +619,7 @@ type Page struct {
 	NextKey       []byte                 `protobuf:"bytes,4,opt,name=next_key,json=nextKey,proto3" json:"next_key,omitempty"`                 // empty at the end of the span
 	NextRevision  int64                  `protobuf:"varint,5,opt,name=next_revision,json=nextRevision,proto3" json:"next_revision,omitempty"` // the next request's from
 	Nanoseconds   int64                  `protobuf:"varint,6,opt,name=nanoseconds,proto3" json:"nanoseconds,omitempty"`                       // that the store spent reading
+	Bytes         int64                  `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`                                   // that it read, roughly
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -668,18 +696,26 @@ func (x *Page) GetNanoseconds() int64 {
 	return 0
 }
 
+func (x *Page) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 var File_cmd_internal_server_usage_usagepb_usage_proto protoreflect.FileDescriptor
 
 const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"\n" +
-	"-cmd/internal/server/usage/usagepb/usage.proto\x12\x0ebraid.usage.v1\"\xa7\x01\n" +
+	"-cmd/internal/server/usage/usagepb/usage.proto\x12\x0ebraid.usage.v1\"\xd0\x01\n" +
 	"\aRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05depth\x18\x02 \x01(\x03R\x05depth\x12\x10\n" +
 	"\x03top\x18\x03 \x01(\x03R\x03top\x12\x1b\n" +
 	"\tlive_only\x18\x04 \x01(\bR\bliveOnly\x12+\n" +
 	"\x05order\x18\x05 \x01(\x0e2\x15.braid.usage.v1.OrderR\x05order\x12\x12\n" +
-	"\x04busy\x18\x06 \x03(\fR\x04busy\"\xe5\x01\n" +
+	"\x04busy\x18\x06 \x03(\fR\x04busy\x12'\n" +
+	"\x0fobserve_seconds\x18\a \x01(\x03R\x0eobserveSeconds\"\xfb\x01\n" +
 	"\x03Row\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x1d\n" +
 	"\n" +
@@ -690,7 +726,8 @@ const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"\rhistory_bytes\x18\x05 \x01(\x03R\fhistoryBytes\x12\x14\n" +
 	"\x05reads\x18\x06 \x01(\x01R\x05reads\x12\x16\n" +
 	"\x06writes\x18\a \x01(\x01R\x06writes\x12!\n" +
-	"\fwait_seconds\x18\b \x01(\x01R\vwaitSeconds\"\xb8\x03\n" +
+	"\fwait_seconds\x18\b \x01(\x01R\vwaitSeconds\x12\x14\n" +
+	"\x05units\x18\t \x01(\x01R\x05units\"\xd5\x03\n" +
 	"\x06Report\x124\n" +
 	"\bprogress\x18\x01 \x01(\v2\x18.braid.usage.v1.ProgressR\bprogress\x12)\n" +
 	"\x05total\x18\x02 \x01(\v2\x13.braid.usage.v1.RowR\x05total\x12/\n" +
@@ -704,7 +741,8 @@ const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"unobserved\x12!\n" +
 	"\fdirect_bytes\x18\t \x01(\x03R\vdirectBytes\x12+\n" +
 	"\x05order\x18\n" +
-	" \x01(\x0e2\x15.braid.usage.v1.OrderR\x05order\"[\n" +
+	" \x01(\x0e2\x15.braid.usage.v1.OrderR\x05order\x12\x1b\n" +
+	"\thas_units\x18\v \x01(\bR\bhasUnits\"[\n" +
 	"\bProgress\x12!\n" +
 	"\fregions_done\x18\x01 \x01(\x03R\vregionsDone\x12\x18\n" +
 	"\aregions\x18\x02 \x01(\x03R\aregions\x12\x12\n" +
@@ -719,19 +757,21 @@ const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"\x03cut\x18\x03 \x01(\x04R\x03cut\x12\x14\n" +
 	"\x05start\x18\x04 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x05 \x01(\fR\x03end\x12\x12\n" +
-	"\x04from\x18\x06 \x01(\x03R\x04from\"\xd5\x01\n" +
+	"\x04from\x18\x06 \x01(\x03R\x04from\"\xeb\x01\n" +
 	"\x04Page\x12)\n" +
 	"\x05edges\x18\x01 \x03(\v2\x13.braid.usage.v1.RowR\x05edges\x12,\n" +
 	"\x05inner\x18\x02 \x01(\v2\x16.braid.usage.v1.ReportR\x05inner\x12\x12\n" +
 	"\x04keys\x18\x03 \x01(\x03R\x04keys\x12\x19\n" +
 	"\bnext_key\x18\x04 \x01(\fR\anextKey\x12#\n" +
 	"\rnext_revision\x18\x05 \x01(\x03R\fnextRevision\x12 \n" +
-	"\vnanoseconds\x18\x06 \x01(\x03R\vnanoseconds*6\n" +
+	"\vnanoseconds\x18\x06 \x01(\x03R\vnanoseconds\x12\x14\n" +
+	"\x05bytes\x18\a \x01(\x03R\x05bytes*A\n" +
 	"\x05Order\x12\b\n" +
 	"\x04SIZE\x10\x00\x12\b\n" +
 	"\x04KEYS\x10\x01\x12\v\n" +
 	"\aHISTORY\x10\x02\x12\f\n" +
-	"\bREQUESTS\x10\x032E\n" +
+	"\bREQUESTS\x10\x03\x12\t\n" +
+	"\x05UNITS\x10\x042E\n" +
 	"\x05Usage\x12<\n" +
 	"\aMeasure\x12\x17.braid.usage.v1.Request\x1a\x16.braid.usage.v1.Report0\x01B)Z'braid/cmd/internal/server/usage/usagepbb\x06proto3"
 

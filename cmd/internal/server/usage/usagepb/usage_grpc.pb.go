@@ -28,7 +28,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type UsageClient interface {
-	// Measure sends progress up to twice a second, and then the result.
+	// Measure sends progress up to twice a second, and then the result. A user who may read the prefix may call it.
 	Measure(ctx context.Context, in *Request, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Report], error)
 }
 
@@ -63,7 +63,7 @@ type Usage_MeasureClient = grpc.ServerStreamingClient[Report]
 // All implementations must embed UnimplementedUsageServer
 // for forward compatibility.
 type UsageServer interface {
-	// Measure sends progress up to twice a second, and then the result.
+	// Measure sends progress up to twice a second, and then the result. A user who may read the prefix may call it.
 	Measure(*Request, grpc.ServerStreamingServer[Report]) error
 	mustEmbedUnimplementedUsageServer()
 }

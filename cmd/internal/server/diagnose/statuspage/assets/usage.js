@@ -57,6 +57,7 @@ function show(usage) {
     ['Reads/s', 'number', r => number(r.readsPerSecond)],
     ['Writes/s', 'number', r => number(r.writesPerSecond)],
     ['Wait', 'number', r => `${(1000 * r.meanWaitSeconds).toFixed(1)} ms`],
+    ['Units/s', 'number', r => r.unitsPerSecond === undefined ? '' : number(r.unitsPerSecond)],
     ...[...rows, total].some(r => r.tenant) ? limitColumns : [],
   ]);
   patch($('#usage-path'), ...path(usage.total.prefix));

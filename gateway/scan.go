@@ -1,0 +1,93 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	etcdauth "go.etcd.io/etcd/server/v3/auth"
+
+	"braid/gateway/admission"
+	"braid/gateway/auth"
+)
+
+// Scan paces a tenant's scan of a prefix, and charges it to the prefix's rate as it would a RangeStream. It is for one
+// goroutine.
+type Scan struct {
+	rate streamRate
+	user string
+	// running is not nil once it is the user's turn, and is closed at the end.
+	running chan struct{}
+	begun   bool
+}
+
+// PermitScan authorizes a call of Config.PrefixMethods. The Scan is nil for root and the monitor role, which are not paced.
+func (s *Server) PermitScan(ctx context.Context, prefix []byte) (scan *Scan, err error) {
+	req := &pb.RangeRequest{Key: prefix, RangeEnd: []byte(clientv3.GetPrefixRangeEnd(string(prefix)))}
+	if len(prefix) == 0 {
+		req.Key = []byte{0}
+	}
+	err = s.check(ctx, func(a asks) error {
+		err := a.may(auth.Monitor)
+		if !errors.Is(err, etcdauth.ErrPermissionDenied) {
+			return err
+		}
+		scan = &Scan{rate: streamRate{s: s, req: req}, user: a.info.Username}
+		return a.read(req.Key, req.RangeEnd)
+	})
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	return scan, nil
+}
+
+// Await waits until the next page may be read. Charge must follow if it succeeds.
+func (sc *Scan) Await(ctx context.Context) error {
+	s, req := sc.rate.s, sc.rate.req
+	if err := sc.awaitUsersTurn(ctx); err != nil {
+		return err
+	}
+	if err := s.cfg.Auth.CheckRead(sc.user, req.Key, req.RangeEnd); err != nil {
+		return toStatus(err)
+	}
+	err := sc.rate.await(ctx, &slot{}, sc.begun)
+	sc.begun = true
+	return toStatus(err)
+}
+
+// awaitUsersTurn runs a user's scans one at a time. A tenant without a rate could otherwise take all of the stores'
+// places for scans, which quotas need too.
+func (sc *Scan) awaitUsersTurn(ctx context.Context) error {
+	for sc.running == nil {
+		running := make(chan struct{})
+		earlier, busy := sc.rate.s.scans.LoadOrStore(sc.user, running)
+		if !busy {
+			sc.running = running
+			break
+		}
+		select {
+		case <-earlier.(chan struct{}):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// Charge pays for a page for which a store has read so many bytes.
+func (sc *Scan) Charge(bytes int64) {
+	if turn := sc.rate.turn; turn != nil {
+		turn.Bill.Charges[0].Used = 1 + bytes/admission.BytesPerUnit
+		turn.Bill.Measured = true
+	}
+	sc.rate.settle()
+}
+
+// Close lets the user's next scan begin.
+func (sc *Scan) Close() {
+	if sc.running != nil {
+		sc.rate.s.scans.Delete(sc.user)
+		close(sc.running)
+	}
+}
