@@ -102,6 +102,10 @@ auth:
 # A continuous backup, in a pod of its own.
 backup:
   enabled: false
+  # A Secret with the key "password", of a user with the role braid-backup. Without it, the backup logs in with `auth`.
+  passwordSecret: ""
+  # That user. Empty means "backup".
+  user: ""
   # Either s3://BUCKET/PREFIX, or an existing claim, on which the repository is the directory "repository".
   destination: ""
   claimName: ""

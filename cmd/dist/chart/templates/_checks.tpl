@@ -110,6 +110,7 @@ standby has no effect without standby.endpoints: the cluster follows no other.
   (list "tls.certManager.dnsNames" ($v.tls.certManager).dnsNames "a client certificate from cert-manager" (and $v.tls.client.enabled (not $v.tls.client.secretName)))
   (list "clusterDomain" (ne (toString $v.clusterDomain) "cluster.local") "certificates from cert-manager" $issuer)
   (list "auth.user" (ne (toString $v.auth.user) "root") "auth.passwordSecret" $v.auth.passwordSecret)
+  (list "backup.user" (and $backup.enabled $backup.user) "backup.passwordSecret" $backup.passwordSecret)
   (list "zones.label" (ne (toString $v.zones.label) "topology.kubernetes.io/zone") "a zones.source" (ne $v.zones.source "none"))
   (list "zones.whenUnsatisfiable" (eq (toString $v.zones.whenUnsatisfiable) "DoNotSchedule") "a zones.source" (ne $v.zones.source "none"))
   (list "podDisruptionBudget.maxUnavailable" $v.podDisruptionBudget.maxUnavailable "podDisruptionBudget.enabled and several members" $budget)

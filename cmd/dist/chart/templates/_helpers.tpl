@@ -117,9 +117,10 @@ affinity:
 {{- end }}
 {{- end -}}
 
-{{/* Connects braid's commands, also under kubectl exec. Takes root, the names of pods, and whether this is a hook. */}}
+{{/* Connects braid's commands, also under kubectl exec. Takes root, the names of pods, whether this is a hook, and any auth in place of the values'. */}}
 {{- define "braid.clientEnv" -}}
 {{- $root := .root -}}
+{{- $auth := .auth | default $root.Values.auth -}}
 - name: ETCDCTL_ENDPOINTS
   value: {{ range $i, $pod := .pods }}{{ if $i }},{{ end }}{{ include "braid.clientScheme" $root }}://{{ $pod }}.{{ include "braid.domain" $root }}:2379{{ end }}
 {{- if $root.Values.tls.client.enabled }}
@@ -127,8 +128,8 @@ affinity:
 - {name: ETCDCTL_CERT, value: /etc/braid/client/tls.crt}
 - {name: ETCDCTL_KEY, value: /etc/braid/client/tls.key}
 {{- end }}
-{{- with $root.Values.auth.passwordSecret }}
-- {name: ETCDCTL_USER, value: {{ quote $root.Values.auth.user }}}
+{{- with $auth.passwordSecret }}
+- {name: ETCDCTL_USER, value: {{ quote $auth.user }}}
 {{- if $.hook }}
 {{- /* The Secret may come with the upgrade. Until then the reference stays as text, so braid does not prompt. */}}
 - name: PASSWORD

@@ -10,6 +10,10 @@
 {{- range until (min .Values.replicas 3 | int) }}
 {{- $pods = append $pods (printf "%s-%d" $name .) }}
 {{- end }}
+{{- $auth := .Values.auth }}
+{{- with $backup.passwordSecret }}
+{{- $auth = dict "user" ($backup.user | default "backup") "passwordSecret" . }}
+{{- end }}
 {{- $selector := include "braid.componentSelector" (list . "backup") -}}
 apiVersion: apps/v1
 kind: Deployment
@@ -57,7 +61,7 @@ spec:
             - {{ quote . }}
             {{- end }}
           env:
-            {{- include "braid.clientEnv" (dict "root" . "pods" $pods) | nindent 12 }}
+            {{- include "braid.clientEnv" (dict "root" . "pods" $pods "auth" $auth) | nindent 12 }}
             {{- with $backup.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

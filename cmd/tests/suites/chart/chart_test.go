@@ -31,9 +31,10 @@ var enable = flag.Bool("enable", false, "run the test, which needs root and Helm
 var bounds = tc.Bounds{Timeout: 3 * time.Minute, Interval: 100 * time.Millisecond, Attempt: 20 * time.Second}
 
 const (
-	namespace = "tenant"
-	password  = "a secret: with a colon"
-	values    = "image.repository=braid,auth.passwordSecret=root,backup.enabled=true,backup.claimName=backups," +
+	namespace      = "tenant"
+	password       = "a secret: with a colon"
+	backupPassword = "another secret"
+	values         = "image.repository=braid,auth.passwordSecret=root,backup.enabled=true,backup.claimName=backups,backup.passwordSecret=backup," +
 		"tls.client.enabled=true,tls.client.secretName=tls,tls.peer.enabled=true,tls.peer.secretName=tls"
 )
 
@@ -78,9 +79,7 @@ func TestLifecycle(t *testing.T) {
 	r.unlabelled = true
 	r.members[2] = r.start(r.set, lost.name, 2)
 	revision := r.check("4 lost a volume")
-	certs := r.source("secret", "tls")
-	bounds.Run(t, tc.Braid(t), "doctor", "--user=root:"+password, "--endpoints=https://"+r.members[0].hostPort("client"),
-		"--cacert="+certs+"/ca.crt", "--cert="+certs+"/tls.crt", "--key="+certs+"/tls.key").Exits(3, "zone-unknown", "the pods of "+lost.name+" have no zone label")
+	bounds.Run(t, tc.Braid(t), r.asRoot("doctor")...).Exits(3, "zone-unknown", "the pods of "+lost.name+" have no zone label")
 
 	bounds.Eventually(t, "the backup", func(ctx context.Context) error {
 		return tc.CheckMetric(ctx, backup.url("metrics"), "braid_backup_revision", func(stored float64) bool { return int64(stored) >= revision })
@@ -109,6 +108,7 @@ func newRelease(t *testing.T, set object) *release {
 	cert, key := selfSigned(t, "*."+domain, addrs)
 	k.store("secret", "tls", map[string]string{"ca.crt": string(cert), "tls.crt": string(cert), "tls.key": string(key)})
 	k.store("secret", "root", map[string]string{"password": password})
+	k.store("secret", "backup", map[string]string{"password": backupPassword})
 	pair := tc.Value(tls.X509KeyPair(cert, key))(t)
 	r.tls = &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: x509.NewCertPool()}
 	r.tls.RootCAs.AddCert(pair.Leaf)
@@ -134,7 +134,17 @@ func (r *release) enableAuth() {
 	ctx, client := bounds.Context(r.t), r.dial(r.members[0])
 	tc.Must(r.t, tc.ErrOf(client.UserAdd(ctx, "root", password)))
 	tc.Must(r.t, tc.ErrOf(client.UserGrantRole(ctx, "root", "root")))
+	bounds.Run(r.t, tc.Braid(r.t), r.asRoot("roles", "enable")...).Succeeds()
+	tc.Must(r.t, tc.ErrOf(client.UserAdd(ctx, "backup", backupPassword)))
+	tc.Must(r.t, tc.ErrOf(client.UserGrantRole(ctx, "backup", "braid-backup")))
 	tc.Must(r.t, tc.ErrOf(client.AuthEnable(ctx)))
+}
+
+// asRoot adds the flags with which a command reaches the first member.
+func (r *release) asRoot(args ...string) []string {
+	certs := r.source("secret", "tls")
+	return append(args, "--user=root:"+password, "--endpoints=https://"+r.members[0].hostPort("client"),
+		"--cacert="+certs+"/ca.crt", "--cert="+certs+"/tls.crt", "--key="+certs+"/tls.key")
 }
 
 // apply updates the ConfigMap, and starts or stops members as the StatefulSet's controller does.

@@ -63,6 +63,7 @@ func TestUnusedValuesAreReported(t *testing.T) {
 	for values, want := range map[string]string{
 		"tls.client.clientCertAuth=false":                                             "tls.client.clientCertAuth",
 		"tls.peer.enabled=true,tls.peer.secretName=s,tls.certManager.issuerRef.name=": "tls.certManager.issuerRef",
+		"backup.enabled=true,backup.claimName=c,backup.user=b":                        "backup.user",
 		"auth.user=admin":                                 "auth.user",
 		"clusterDomain=example":                           "clusterDomain",
 		"zones.label=rack":                                "zones.label",
@@ -169,7 +170,8 @@ func TestValuesReachTheirObjects(t *testing.T) {
 		"NetworkPolicy/store-braid":      {`{"from":[{"namespaceSelector":{"matchLabels":{"team":"app"}}}],"ports":[{"port":2379}]}`},
 		"Certificate/store-braid-client": {`"store.example.com"`},
 		"Deployment/store-braid-backup": {digest, `["backup","s3://backups/main","--continuous"`, `"--s3-endpoint=https://s3.example.com"`, `"--retention=0"`,
-			`"--encrypt-to=age1`, `"--interval=5s"`, `{"secretRef":{"name":"s3"}}`, `"serviceAccountName":"store"`, `"key":"disk"`},
+			`"--encrypt-to=age1`, `"--interval=5s"`, `{"secretRef":{"name":"s3"}}`, `"serviceAccountName":"store"`, `"key":"disk"`,
+			`{"name":"ETCDCTL_USER","value":"backup"}`, `{"key":"password","name":"backup-login"}`},
 		// The backup's alerts select this ending, and those of the members exclude it.
 		"PodMonitor/store-braid-backup": {`"app.kubernetes.io/component":"backup"`, `/braid-backup","targetLabel":"job"`},
 		"PrometheusRule/store-braid":    {"BraidBackupStale", `"https://docs.example.com/braid/operations/alerts.md#continuous-backup"`},
@@ -182,6 +184,13 @@ func TestValuesReachTheirObjects(t *testing.T) {
 	}
 	if strings.Contains(all, "file://") || strings.Contains(all, "WARNING") {
 		t.Errorf("a link to a file or a warning remains:\n%s", all)
+	}
+	if strings.Contains(got["Deployment/store-braid-backup"], `"root"`) {
+		t.Errorf("the backup has root's credentials:\n%s", got["Deployment/store-braid-backup"])
+	}
+	got = objects(tc.Value(render(t, "auth.passwordSecret=root,backup.enabled=true,backup.claimName=backups"))(t))
+	if backup := got["Deployment/store-braid-backup"]; !strings.Contains(backup, `{"key":"password","name":"root"}`) {
+		t.Errorf("without a password of its own, the backup lacks root's:\n%s", backup)
 	}
 	got = objects(tc.Value(render(t, "serviceAccount.create=false,serviceAccount.name=mine,zones.source=node"))(t))
 	if got["ServiceAccount/mine"] != "" || !strings.Contains(got["ClusterRoleBinding/default:store-braid:zone"], `"name":"mine"`) {

@@ -103,8 +103,9 @@ ETCD_TRUSTED_CA_FILE=/etc/braid/ca.crt
 ETCD_CERT_FILE=/etc/braid/server.crt
 ETCD_KEY_FILE=/etc/braid/server.key`)
 	h.enableNode()
-	const user = `'root:s3cret $HOME #%n \n "x'`
-	h.run("etcdctl put a 1; etcdctl user add " + user + "; etcdctl user grant-role root root; etcdctl auth enable")
+	const user = `'backup:s3cret $HOME #%n \n "x'`
+	h.run("braid roles enable; etcdctl user add " + user + "; etcdctl user grant-role backup braid-backup")
+	h.run("etcdctl put a 1; etcdctl user add root:pw; etcdctl user grant-role root root; etcdctl auth enable")
 
 	credentials := fmt.Sprintf("ETCDCTL_USER=%s\nAWS_ENDPOINT_URL_S3=%s\nAWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s",
 		user, h.forward(s3.Endpoint()), s3server.AccessKey, s3server.SecretKey)
@@ -114,7 +115,8 @@ ETCD_KEY_FILE=/etc/braid/server.key`)
 	h.run("systemctl enable --now braid-backup")
 	login := "set -a\n" + credentials
 	h.awaitBackup(login, repository)
-	h.run(login + "\netcdctl put b 2")
+	h.wantRefusal(login+"\netcdctl put b 2", "permission denied")
+	h.run("etcdctl --user root:pw put b 2")
 	h.awaitBackup(login, repository)
 
 	pid := h.property("braid-backup", "MainPID")

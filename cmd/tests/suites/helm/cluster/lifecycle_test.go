@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"braid/cmd/tests/kubenodes"
 	tc "braid/cmd/tests/testcluster"
 )
@@ -175,9 +177,14 @@ func TestBackupAndStandby(t *testing.T) {
 	r.claim("backups")
 	r.issue()
 	r.createPassword()
+	r.kubectl("create", "secret", "generic", "backup", "--from-literal=password=backup-"+password)
 	r.helm("install", "braid", current.chart, r.values(current), secure, "--set=replicas=1",
-		"--set=backup.enabled=true,backup.claimName=backups,backup.retention=30d")
+		"--set=backup.enabled=true,backup.claimName=backups,backup.retention=30d,backup.passwordSecret=backup")
 	r.settle(1)
+	r.ok(r.exec("braid-0", "roles", "enable"))
+	users := pb.NewAuthClient(r.dial())
+	tc.Value(users.UserAdd(r.ctx(), &pb.AuthUserAddRequest{Name: "backup", Password: "backup-" + password}))(t)
+	tc.Value(users.UserGrantRole(r.ctx(), &pb.AuthUserGrantRoleRequest{User: "backup", Role: "braid-backup"}))(t)
 	r.enableAuth()
 	r.put("k1")
 

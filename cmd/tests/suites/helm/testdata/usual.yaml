@@ -40,6 +40,7 @@ auth:
   passwordSecret: root
 backup:
   enabled: true
+  passwordSecret: backup-login
   destination: s3://backups/main
   s3Endpoint: https://s3.example.com
   credentialsSecret: s3
