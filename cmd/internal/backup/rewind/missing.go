@@ -36,6 +36,7 @@ func countKeys(n int64) string { return fmt.Sprint(n, " ", english.PluralWord(in
 type survivors struct {
 	*leases
 	repository *repository.Reader
+	progress   func() (report func(done, total int64), finish func())
 	verdicts   map[int64]bool
 	ended      map[int64]bool // according to the repository; nil until that is needed
 }
@@ -63,6 +64,8 @@ func (s *survivors) has(ctx context.Context, conn *grpc.ClientConn, id int64) (b
 
 // readEnds returns those of the target's leases whose end the repository has recorded since.
 func (s *survivors) readEnds(ctx context.Context) (map[int64]bool, error) {
+	report, finish := s.progress()
+	defer finish()
 	ended, listed := map[int64]bool{}, map[int64]int{}
 	var lists int
 	var inList bool
@@ -71,6 +74,8 @@ func (s *survivors) readEnds(ctx context.Context) (map[int64]bool, error) {
 			return nil, err
 		}
 		switch r.Kind {
+		case repository.KindRevision:
+			report(int64(r.Revision-s.point.Revision), int64(s.repository.Newest()-s.point.Revision))
 		case repository.KindAllLeases:
 			lists, inList = lists+1, true
 		case repository.KindLeases:

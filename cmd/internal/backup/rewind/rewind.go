@@ -158,6 +158,7 @@ func newJob(o Options, cluster *changes.Source, r *repository.Reader, p reposito
 	}
 	j.leases.selects = func(key []byte) bool { return j.Keys.Contains(key) && !j.scope.excludes(key) }
 	j.survivors = survivors{leases: &j.leases, repository: r, verdicts: map[int64]bool{}}
+	j.survivors.progress = func() (func(done, total int64), func()) { return o.Progress(o.Log, "checking leases") }
 	return j
 }
 
