@@ -64,11 +64,8 @@ func TestHistory(t *testing.T) {
 		if _, got := listHistory(t, source+" --key /z"); got != "3 put /z ;10 put /z ;" {
 			t.Errorf("%s lists %q without --values", source, got)
 		}
-		if _, got := listHistory(t, source+" --from-revision 7 --key "+odd); got != "9 delete "+odd+" ;" {
-			t.Errorf("%s lists %q from revision 7", source, got)
-		}
-		if _, got := listHistory(t, source+keys+" --from-revision 99"); got != "" {
-			t.Errorf("%s lists %q from a future revision", source, got)
+		if _, got := listHistory(t, source+" --key "+odd); got != "6 put "+odd+" ;9 delete "+odd+" ;" {
+			t.Errorf("%s lists %q for a key as it printed it", source, got)
 		}
 		if table := expectRun(t, "history "+source+keys, exitOK, "REVISION", `delete  -        "`+odd+`"`); strings.Contains(table, "secret") {
 			t.Errorf("%s prints a value unasked:\n%s", source, table)
@@ -91,7 +88,6 @@ func TestHistory(t *testing.T) {
 		t.Errorf("at %s: got %q, want %q", at, got, inWindow)
 	}
 	expectRun(t, "history --until 2001-01-01T00:00:00Z "+b.dir+keys, exitOK, "found no change", "the repository has timeline 1 from")
-	expectRun(t, "history --timeline 2 "+b.dir+keys, exitError, "no changes of timeline 2")
 	expectRun(t, "history "+t.TempDir()+keys, exitError, "there is no repository")
 
 	s.ok(s.Compact(ctx, 9))
@@ -126,7 +122,6 @@ func TestHistoryRefusesWrongFlags(t *testing.T) {
 		"--key a dir --endpoints 127.0.0.1:1":  "either a repository or --endpoints",
 		"--key a dir --since 2026-01-01T00:00": "no zone",
 		"--key a dir --since @9 --until @8":    "before --since",
-		"--key a dir --from-revision -1":       "negative",
 	} {
 		expectRun(t, "history "+flags, exitUsage, want)
 	}

@@ -48,7 +48,7 @@ func FromCluster(ctx context.Context, cluster *changes.Source, o Options) (err e
 	} else if err != nil {
 		return err
 	}
-	if r.oldest > max(o.From, 1) {
+	if r.oldest > 1 {
 		finish()
 		fmt.Fprintf(o.Log, "the history before revision %d is compacted; a continuous backup may have it\n", r.oldest)
 	}
@@ -79,7 +79,7 @@ type replay struct {
 func (r *replay) probe(ctx context.Context, conn *grpc.ClientConn) error {
 	key, _ := keyset.Bounds(r.ranges[0].Span)
 	resp, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key, CountOnly: true})
-	r.oldest, r.head = max(r.From, 1), mvcc.Revision(resp.GetHeader().GetRevision())
+	r.oldest, r.head = 1, mvcc.Revision(resp.GetHeader().GetRevision())
 	return err
 }
 

@@ -20,7 +20,6 @@ import (
 type Options struct {
 	Keys keyset.Set
 	repository.Window
-	Timeline     int
 	Values, JSON bool
 	Out, Log     io.Writer
 	Progress     func(log io.Writer, step string) (report func(done, total int64), finish func())
@@ -34,10 +33,8 @@ func (o *Options) Register(cmd *cobra.Command) {
 	o.keyFlags.Register(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&o.Values, "values", false, "also print the values, which may be secrets")
-	f.Int64Var((*int64)(&o.From), "from-revision", 0, "list only the changes from this revision on")
 	f.StringVar(&o.since, "since", "", `with a repository: list only the changes from this time on, such as 2026-03-01T14:30:00Z or "1h ago"`)
 	f.StringVar(&o.until, "until", "", "with a repository: list only the changes up to this time")
-	f.IntVar(&o.Timeline, "timeline", 0, "with a repository: list only the changes of this timeline")
 }
 
 // Parse completes the options from the flags, and refuses those that do not apply to the source.
@@ -56,8 +53,6 @@ func (o *Options) Parse(cmd *cobra.Command, fromRepository bool, unescape func(s
 		return errors.Join(sinceErr, untilErr)
 	case o.Keys.Empty():
 		return errors.New("name the keys with --match PATTERN or --key KEY")
-	case o.From < 0 || o.Timeline < 0:
-		return errors.New("--from-revision and --timeline must not be negative")
 	case until.IsZero():
 	case until.Before(since):
 		return errors.New("--until is before --since")
@@ -75,9 +70,9 @@ func checkSource(flags *pflag.FlagSet, fromRepository bool) (err error) {
 			if fromRepository {
 				err = errors.New("name either a repository or --endpoints")
 			}
-		case "since", "until", "timeline", "identity-file":
+		case "since", "until", "identity-file":
 			if !fromRepository {
-				err = fmt.Errorf("--%s needs the repository of a continuous backup; a cluster has only revisions, for --from-revision", f.Name)
+				err = fmt.Errorf("--%s needs the repository of a continuous backup", f.Name)
 			}
 		default:
 			if !fromRepository && strings.HasPrefix(f.Name, "s3-") {

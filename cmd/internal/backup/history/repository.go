@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"braid/cmd/internal/backup/repository"
@@ -18,9 +17,9 @@ const recordsPerReport = 4096
 
 // FromRepository lists changes from the logs of a continuous backup. It reads no full backup.
 func FromRepository(ctx context.Context, r *repository.Reader, o Options) error {
-	logs := slices.DeleteFunc(slices.Clone(r.Logs), func(l repository.Log) bool { return len(l.Parts) == 0 || o.Timeline != 0 && l.Timeline != o.Timeline })
+	logs := r.Logs
 	if len(logs) == 0 {
-		return failure.NotFound.Errorf("the repository has no changes of timeline %d", cmp.Or(o.Timeline, 1))
+		return failure.NotFound.Errorf("the repository has no changes yet")
 	}
 	report, finish := o.Progress(o.Log, "reading the repository")
 	defer finish()

@@ -4,23 +4,14 @@ import (
 	"context"
 	"iter"
 	"time"
-
-	"braid/mvcc"
 )
 
-// Window selects entries by when they were seen, and by their revision. A zero field does not limit them.
-type Window struct {
-	Since, Until time.Time
-	From         mvcc.Revision
-}
+// Window selects entries by when they were seen. A zero time does not limit them.
+type Window struct{ Since, Until time.Time }
 
 // Overlaps reports whether the window has any time from first to last.
 func (w Window) Overlaps(first, last time.Time) bool {
 	return !last.Before(w.Since) && (w.Until.IsZero() || !first.After(w.Until))
-}
-
-func (w Window) wants(s Span) bool {
-	return s.Revision >= w.From && w.Overlaps(time.Unix(0, s.Earliest), time.Unix(0, s.Latest))
 }
 
 // Within yields a log's records in a window, and reads only the parts that overlap it. A record is valid until the next.
@@ -32,7 +23,8 @@ func (r *Reader) Within(ctx context.Context, l *Log, w Window) iter.Seq2[*Record
 			now := r.newest.log(l.Start)
 			return now == nil || now.Parts[0].First > read+1
 		}
-		for rec, err := range r.scan(ctx, l.Start, l.Tip.Position, w.wants) {
+		wants := func(s Span) bool { return w.Overlaps(time.Unix(0, s.Earliest), time.Unix(0, s.Latest)) }
+		for rec, err := range r.scan(ctx, l.Start, l.Tip.Position, wants) {
 			if err == nil && rec.Position > read+1 && expired() {
 				err = errExpired
 			}
@@ -41,7 +33,7 @@ func (r *Reader) Within(ctx context.Context, l *Log, w Window) iter.Seq2[*Record
 				return
 			}
 			read = rec.Position
-			if w.wants(Span{Revision: rec.Revision, Earliest: rec.Time, Latest: rec.Time}) && !yield(rec, nil) {
+			if seen := time.Unix(0, rec.Time); w.Overlaps(seen, seen) && !yield(rec, nil) {
 				return
 			}
 		}

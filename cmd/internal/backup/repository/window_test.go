@@ -63,7 +63,6 @@ func TestWithinReadsOnlyItsWindow(t *testing.T) {
 	for want, w := range map[string]Window{
 		"[101 102 103]": {Since: at(100), Until: at(102)},
 		"[1 2]":         {Until: at(1)},
-		"[299 300]":     {From: 299},
 		"[300]":         {Since: at(299), Until: epoch.AddDate(7000, 0, 0)},
 		"[]":            {Since: epoch.AddDate(7000, 0, 0)},
 	} {
