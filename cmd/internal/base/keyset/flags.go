@@ -25,7 +25,7 @@ func (f *Flags) Register(cmd *cobra.Command) {
 	own.StringArrayVar(&f.keys, "key", nil, "")
 	key := cmd.PersistentFlags().Lookup("key")
 	f.tlsKey, key.Value, key.DefValue = key.Value, own.Lookup("key").Value, "[]"
-	key.Usage = "select exactly this key; may be repeated. With --cert, a value that names a file is the TLS key instead"
+	key.Usage = "select exactly this key; may be repeated. With --cert, a value that names a private key's file is the TLS key instead"
 }
 
 // Parse returns the selected keys, and leaves --key as the flag for TLS. It must run before ETCDCTL_KEY is read.
@@ -60,9 +60,7 @@ func (f *Flags) separateTLSKey(key, cert *pflag.Flag) (names []string, _ error) 
 	hasCert := cmp.Or(cert.Value.String(), os.Getenv("ETCDCTL_CERT")) != ""
 	var files []string
 	for _, value := range f.keys {
-		info, err := os.Stat(value)
-		isFile := err == nil && !info.IsDir()
-		if hasCert && isFile || cert.Changed && value == "" { // scripts pass both flags empty for no certificate
+		if hasCert && isPrivateKeyFile(value) || cert.Changed && value == "" { // scripts pass both flags empty for no certificate
 			files = append(files, value)
 		} else {
 			names = append(names, value)
@@ -76,7 +74,20 @@ func (f *Flags) separateTLSKey(key, cert *pflag.Flag) (names []string, _ error) 
 	case len(files) == 1:
 		return names, f.tlsKey.Set(files[0])
 	case hasCert && len(names) > 0 && os.Getenv("ETCDCTL_KEY") == "":
-		return nil, fmt.Errorf("the client certificate needs its TLS key, and none of the values of --key is an accessible file: %.200q", names)
+		return nil, fmt.Errorf("the client certificate needs its TLS key, and none of the values of --key is a readable file with a private key: %.200q", names)
 	}
 	return names, nil
+}
+
+// keyFileBytesMax is far above a private key with a chain of certificates.
+const keyFileBytesMax = 1 << 20
+
+// isPrivateKeyFile looks at the content, because a cluster may well have a key named like a file, such as /etc/hosts.
+func isPrivateKeyFile(name string) bool {
+	info, err := os.Stat(name)
+	if err != nil || !info.Mode().IsRegular() || info.Size() == 0 || info.Size() > keyFileBytesMax {
+		return false
+	}
+	content, err := os.ReadFile(name)
+	return err == nil && bytes.Contains(content, []byte("PRIVATE KEY-----"))
 }

@@ -90,8 +90,8 @@ func TestOverlapsExcludesOtherDirectories(t *testing.T) {
 
 func TestKeyFlagAlsoNamesTheTLSKey(t *testing.T) {
 	t.Chdir(t.TempDir())
-	for _, name := range []string{"one.key", "two.key"} {
-		if err := os.WriteFile(name, nil, 0o600); err != nil {
+	for name, content := range map[string]string{"one.key": "-----BEGIN PRIVATE KEY-----\n", "two.key": "-----BEGIN EC PRIVATE KEY-----\r\n", "hosts": "::1 localhost\n"} {
+		if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -101,6 +101,8 @@ func TestKeyFlagAlsoNamesTheTLSKey(t *testing.T) {
 		{"--cert c --key /a --key one.key --key .", "", "", `".", "/a" with "one.key"`},
 		{"--key one.key --key /a", "c", "", `"/a" with "one.key"`},
 		{"--key /a", "c", "one.key", `"/a" with ""`},
+		{"--key /a --key hosts", "c", "one.key", `"/a", "hosts" with ""`},
+		{"--cert c --key hosts --key two.key", "", "", `"hosts" with "two.key"`},
 		{"--cert= --key= --match /a/", "", "", `"/a/" with ""`},
 		{"--cert c --key one.key --key two.key", "", "", "only one can be the TLS key"},
 		{"--cert c --key typo.key", "", "", "needs its TLS key"},
