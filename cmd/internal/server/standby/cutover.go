@@ -215,6 +215,10 @@ func (c *cutOver) prepare(ctx context.Context) (err error) {
 	if err := c.catchUp(ctx); err != nil {
 		return err
 	}
+	c.step = "checking that the source can be fenced"
+	if err := checkMayFence(ctx, c.source); err != nil {
+		return err
+	}
 	c.result.TotalKeys = c.s.cfg.Keys()
 	c.progress("comparing keys")
 	if c.result.Keys, err = c.proof.compareKeys(ctx, func(keys int64) { c.result.Keys = keys; c.progress("comparing keys") }); err != nil {

@@ -58,6 +58,19 @@ func setFence(ctx context.Context, source *changes.Source, attempt uint64, raise
 	})
 }
 
+// checkMayFence makes a request that needs root and changes nothing. Braid also lets the role braid-backup follow it,
+// which cannot raise the fence. etcd lets only root follow.
+func checkMayFence(ctx context.Context, source *changes.Source) error {
+	etcd, err := source.IsEtcd(ctx)
+	if etcd || err != nil {
+		return err
+	}
+	return source.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+		_, err := pb.NewMaintenanceClient(conn).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NONE})
+		return err
+	})
+}
+
 // refusesWrites tries a write that can change nothing: no lease has the id 0.
 func refusesWrites(ctx context.Context, source *changes.Source) (refused bool, err error) {
 	err = source.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
