@@ -4,20 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	etcdauth "go.etcd.io/etcd/server/v3/auth"
-	"go.etcd.io/etcd/server/v3/storage/backend"
-	"go.etcd.io/etcd/server/v3/storage/schema"
-	"go.uber.org/zap"
 
 	"braid/gateway/auth"
 	"braid/gateway/auth/authtest"
-	"braid/pd/pdpb"
 )
 
 const backupRole = "braid-backup"
@@ -52,48 +47,16 @@ func (f *rolesFixture) must(err error) {
 	}
 }
 
-// changeInEtcd copies the records to etcd's own store and database, changes them there, and copies them back. Release
-// 0.9 changes them with the same store.
+// changeInEtcd changes the records with etcd's store alone, as etcd and release 0.9 do.
 func (f *rolesFixture) changeInEtcd(changes ...func(etcdauth.AuthStore) error) {
 	f.t.Helper()
-	cfg := backend.DefaultBackendConfig(zap.NewNop())
-	cfg.Path, cfg.MmapSize, cfg.UnsafeNoFsync = f.t.TempDir()+"/db", 1<<20, true
-	db := backend.New(cfg)
-	defer db.Close()
-	records := schema.NewAuthBackend(zap.NewNop(), db)
-	records.CreateAuthBuckets()
-	buckets := map[string]backend.Bucket{"auth/": schema.Auth, "authUsers/": schema.AuthUsers, "authRoles/": schema.AuthRoles}
-	fence, settings := f.known.Settings()
-	tx := db.BatchTx()
-	tx.LockOutsideApply()
-	for prefix, bucket := range buckets {
-		for _, s := range auth.Records(settings) {
-			if len(s.Name) > len(prefix) && s.Name[:len(prefix)] == prefix {
-				tx.UnsafePut(bucket, []byte(s.Name[len(prefix):]), s.Value)
-			}
-		}
-	}
-	tx.Unlock()
-	db.ForceCommit()
-	tokens, err := etcdauth.NewTokenProvider(zap.NewNop(), "", nil, 0)
-	f.must(err)
-	store := etcdauth.NewAuthStore(zap.NewNop(), records, tokens, 4)
 	for _, do := range changes {
-		f.must(do(store))
+		fence, settings := f.known.Settings()
+		changed, err := auth.ChangeAsEtcd(settings, do)
+		f.must(err)
+		_, err = f.known.ChangeSettings(f.root, fence+1, changed)
+		f.must(err)
 	}
-	db.ForceCommit()
-	var imported []pdpb.Setting
-	tx.LockOutsideApply()
-	for _, prefix := range slices.Sorted(maps.Keys(buckets)) {
-		err = errors.Join(err, tx.UnsafeForEach(buckets[prefix], func(k, v []byte) error {
-			imported = append(imported, pdpb.Setting{Name: prefix + string(k), Value: slices.Clone(v)})
-			return nil
-		}))
-	}
-	tx.Unlock()
-	f.must(err)
-	_, err = f.known.ChangeSettings(f.root, fence+1, auth.Mirror(settings, imported))
-	f.must(err)
 }
 
 // want checks the listing of braid-backup, and that exactly its holders have its rights.
