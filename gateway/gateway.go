@@ -308,7 +308,7 @@ type Server struct {
 	snapshots  snapshotPlaces
 	ranges     rangeStreams
 	stale      *staleTokens
-	scans      sync.Map // the channel Scan.running, by user
+	scans      sync.Map // the channel Scan.running, by scanTurn
 }
 
 // New builds a gateway. It accepts nothing yet; Stop must be called in the end.

@@ -10,9 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"braid/gateway"
 	"braid/gateway/admission"
@@ -149,5 +152,45 @@ func TestAListThatFailsAtOnceDoesNotPayForEarlierOnes(t *testing.T) {
 	}
 	if got := f.server.Backlog().TakeUse()[0].Units; got != units+2 {
 		t.Errorf("two lists and one response cost %d units, want %d", got, units+2)
+	}
+}
+
+func TestAScanIsChargedAndThenRefused(t *testing.T) {
+	f := startRated(t)
+	users, ctx := pb.NewAuthClient(f.conn), t.Context()
+	for _, name := range []string{"root", "tenant"} {
+		_, added := users.UserAdd(ctx, &pb.AuthUserAddRequest{Name: name, Password: "pw"})
+		_, created := users.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name})
+		_, granted := users.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: name})
+		if err := errors.Join(added, created, granted); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, permitted := users.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: "tenant", Perm: &authpb.Permission{Key: []byte("a/"), RangeEnd: []byte("a0")}})
+	_, enabled := users.AuthEnable(ctx, &pb.AuthEnableRequest{})
+	login, err := users.Authenticate(ctx, &pb.AuthenticateRequest{Name: "tenant", Password: "pw"})
+	if err := errors.Join(permitted, enabled, err); err != nil {
+		t.Fatal(err)
+	}
+	ctx = metadata.NewIncomingContext(ctx, metadata.Pairs("token", login.Token))
+	first, firstErr := f.server.PermitScan(ctx, []byte("a/"))
+	second, secondErr := f.server.PermitScan(ctx, []byte("a/"))
+	if err := errors.Join(firstErr, secondErr, first.Await(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	first.Charge(99 * admission.BytesPerUnit)
+	if uses := f.server.Backlog().TakeUse(); len(uses) != 1 || uses[0].Units != 100 {
+		t.Errorf("got %+v, want 100 units", uses)
+	}
+
+	waiting, cancel := context.WithTimeout(ctx, time.Second) // longer than the wait for a rate
+	defer cancel()
+	if err := second.Await(waiting); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("beside the user's other scan: %v", err)
+	}
+	first.Close()
+	defer second.Close()
+	if err := second.Await(ctx); status.Code(err) != codes.ResourceExhausted {
+		t.Errorf("beyond the rate: %v", err)
 	}
 }

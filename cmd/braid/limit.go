@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 
+	"braid/cmd/internal/server/diagnose/usageview"
 	"braid/cmd/internal/server/limit"
 )
 
@@ -44,7 +45,10 @@ func limitCommand() *cobra.Command {
 	set.Flags().String("rate", "", "units per second in the whole cluster, or none; an operation costs one, and one more for each 4 KiB")
 	set.Flags().String("weight", "", "share of the writes under overload, from 1 to 100, or none")
 	list := &cobra.Command{Use: "list [PREFIX]", Short: "list the limits and their use, or those of a prefix", Args: cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error { return run(cmd, limit.ListOf(cmp.Or(args...)), nil) }}
+		RunE: func(cmd *cobra.Command, args []string) error {
+			prefix, err := usageview.ParsePrefix(cmp.Or(args...))
+			return run(cmd, limit.ListOf(string(prefix)), err)
+		}}
 	remove := &cobra.Command{Use: "remove PATTERN", Short: "remove a limit, and list the others", Args: exactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error { return run(cmd, limit.Remove(args[0]), nil) }}
 	cmd := group("limit", "set quotas, rates and weights for key prefixes", set, list, remove)

@@ -20,6 +20,7 @@ import (
 
 	"braid/cmd/internal/base/notation"
 	"braid/cmd/internal/server/limit/limitpb"
+	"braid/cmd/internal/server/usage"
 	"braid/gateway"
 )
 
@@ -84,12 +85,16 @@ func List(ctx context.Context, conn *grpc.ClientConn) (Listing, error) {
 // ListOf lists the limits that apply to keys with a prefix.
 func ListOf(prefix string) Command {
 	return func(ctx context.Context, conn *grpc.ClientConn) (Listing, error) {
-		return listPrefix(ctx, conn, prefix)
+		l, err := listPrefix(ctx, conn, prefix)
+		return l, usage.ExplainDenial(err)
 	}
 }
 
 func listPrefix(ctx context.Context, conn *grpc.ClientConn, prefix string) (Listing, error) {
 	r, err := limitpb.NewLimitsClient(conn).List(ctx, &limitpb.ListRequest{Prefix: []byte(prefix)})
+	if err == nil {
+		restrict(r, prefix) // release 0.9 ignores the prefix
+	}
 	for _, l := range r.GetLimits() { // the names stay escaped, as those of braid usage
 		if u := l.Usage; u != nil {
 			bare := make(map[string]int64, len(u.Full))

@@ -118,8 +118,15 @@ func listOf(resp *pb.RangeResponse) *limitpb.ListResponse {
 
 // List implements limitpb.LimitsServer.
 func (s *Service) List(ctx context.Context, req *limitpb.ListRequest) (*limitpb.ListResponse, error) {
-	if _, err := s.cfg.PermitScan(ctx, req.Prefix); err != nil {
+	tenant, err := s.cfg.PermitScan(ctx, req.Prefix)
+	if err != nil {
 		return nil, err
+	}
+	if tenant != nil { // not charged, so that a tenant above its rate can see why it is refused
+		defer tenant.Close()
+		if err := tenant.AwaitTurn(ctx); err != nil {
+			return nil, err
+		}
 	}
 	return s.ListPrefix(ctx, req.Prefix)
 }

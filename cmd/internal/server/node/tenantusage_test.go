@@ -66,8 +66,10 @@ func TestTenantUsage(t *testing.T) {
 	for _, prefix := range []string{"", "/t/", "/t/a", "/t/other/"} {
 		_, listed := limit.ListOf(prefix)(ctx, tenant)
 		_, measured := measure(ctx, "nobody", prefix)
-		if status.Code(listed) != codes.PermissionDenied || status.Code(measured) != codes.PermissionDenied {
-			t.Errorf("%q: the limits: %v; the usage: %v", prefix, listed, measured)
+		for _, err := range []error{listed, measured} {
+			if status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), "name a prefix") {
+				t.Errorf("%q: the limits: %v; the usage: %v", prefix, listed, measured)
+			}
 		}
 	}
 

@@ -5,6 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/usage/usagepb"
 )
@@ -14,6 +17,14 @@ type Pacer interface {
 	// Await waits until a page may be read. Charge must follow if it succeeds.
 	Await(context.Context) error
 	Charge(bytes int64)
+}
+
+// ExplainDenial adds to a node's refusal of a prefix what a tenant may ask for. Other errors stay as they are.
+func ExplainDenial(err error) error {
+	if status.Code(err) != codes.PermissionDenied {
+		return err
+	}
+	return status.Errorf(codes.PermissionDenied, "%s; name a prefix that the user may read in full, with its last slash", status.Convert(err).Message())
 }
 
 // awaitTurn waits for the query's Pacer, if it has one. It reports progress meanwhile, because a client gives up on a

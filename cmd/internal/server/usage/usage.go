@@ -33,8 +33,8 @@ import (
 // TopMax bounds the children that a report lists.
 const TopMax = 10000
 
-// ObserveMax bounds how long a scan counts requests.
-const ObserveMax = 10 * time.Minute
+// ObserveMax bounds how long a scan counts requests, which costs each of them some CPU.
+const ObserveMax = time.Minute
 
 // PagePath is where the status page asks for a scan. Unlike its other routes, it reads keys.
 const PagePath = "/status/usage"

@@ -314,7 +314,7 @@ func TestRefusals(t *testing.T) {
 	expect(`a\x4`, 2, `write a byte as \xNN`)
 	expect("--depth=-1", 2, "must not be negative")
 	expect("--depth=deep", 2, "--depth")
-	expect("--observe=1h", 2, "from 0 to 10m")
+	expect("--observe=1h", 2, "from 0 to 1m")
 	expect("--top=10001", 2, "from 0 to 10000")
 
 	tc.Must(t, c.Nodes[1].Pause())

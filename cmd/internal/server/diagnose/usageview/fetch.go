@@ -40,5 +40,5 @@ func Fetch(ctx context.Context, conn *grpc.ClientConn, q usage.Query, timeout ti
 	if ctx.Err() != nil {
 		err = status.Errorf(codes.DeadlineExceeded, "no response for %v; this command needs a quorum", timeout)
 	}
-	return nil, err
+	return nil, usage.ExplainDenial(err)
 }

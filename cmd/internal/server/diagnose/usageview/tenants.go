@@ -28,8 +28,8 @@ func (v *View) AddTenants(list *limitpb.ListResponse, err error) {
 
 // TenantLines describes the rows that have limits. The lines go to standard error, because scripts read the table.
 func (v *View) TenantLines() (text string) {
-	for _, r := range append([]row{v.Total}, v.Children...) {
-		if r.Tenant != nil {
+	for i, r := range append([]row{v.Total}, v.Children...) {
+		if r.Tenant != nil && (i == 0 || r.Prefix != v.Total.Prefix) { // at depth 0, the only child is the prefix
 			text += "tenant " + r.Tenant.Describe() + "\n"
 		}
 	}

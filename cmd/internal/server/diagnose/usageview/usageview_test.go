@@ -81,3 +81,12 @@ func TestRowsShowTheirLimits(t *testing.T) {
 		t.Errorf("got %swant %s", got, want)
 	}
 }
+
+func TestATenantIsDescribedOnce(t *testing.T) {
+	prefix := &usagepb.Row{Prefix: []byte("/t/")}
+	v := New(&usagepb.Report{Total: prefix, Rest: &usagepb.Row{}, Children: []*usagepb.Row{prefix}})
+	v.AddTenants(&limitpb.ListResponse{Tenants: []*limitpb.Tenant{{Prefix: "/t/", Rate: 5}}}, nil)
+	if got := v.TenantLines(); strings.Count(got, "\n") != 1 {
+		t.Errorf("got %q", got)
+	}
+}
