@@ -110,6 +110,8 @@ type requestError struct {
 
 func (e requestError) Error() string { return e.text }
 
+var _ failure.Coder = requestError{}
+
 func (e requestError) FailureCode() failure.Code { return e.kind }
 
 func (e requestError) Is(target error) bool { return e.full && target == syscall.ENOSPC }

@@ -38,6 +38,8 @@ type coded struct {
 	code Code
 }
 
+var _ Coder = coded{}
+
 func (c coded) FailureCode() Code { return c.code }
 func (c coded) Unwrap() error     { return c.error }
 

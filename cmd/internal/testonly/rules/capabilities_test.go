@@ -12,7 +12,7 @@ import (
 )
 
 // libraryCapabilities are implemented by types that we cannot name, or by many of a library's.
-var libraryCapabilities = []string{"gateway.wireStream", "Fd", "GetHeader", "GetKey", "GRPCStatus"}
+var libraryCapabilities = []string{"gateway.wireStream", "Fd", "GetHeader", "GetKey", "GRPCStatus", "Unwrap"}
 
 // uncheckedCapabilities returns the interfaces that the product finds by type assertion, and for which no declaration
 // "var _ I = ..." names an implementation. An unnamed interface cannot have one, and is reported by its first method.
