@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/gateway/auth"
+	"braid/internal/raftid"
 	"braid/internal/stage"
 )
 
@@ -39,7 +40,7 @@ func (s *Server) logSlow(ctx context.Context, user, method string, req, resp any
 		fields = append(fields, zap.String("user", readableKey([]byte(user))))
 	}
 	if sum.Region != 0 {
-		fields = append(fields, zap.Uint64("region", sum.Region), zap.String("leader-id", fmt.Sprintf("%x", sum.Leader)))
+		fields = append(fields, zap.Uint64("region", sum.Region), zap.Stringer("leader-id", raftid.StoreID(sum.Leader)))
 	}
 	if ops := operationsOf(req); ops.count > 0 {
 		fields = append(fields, zap.Reflect("operations", ops.first), zap.Int("request count", ops.count))

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
@@ -69,7 +70,7 @@ func (s *Store) SetAlarm(ctx context.Context, a *pb.AlarmMember, raised bool, wh
 		if raised {
 			what = "alarm raised"
 		}
-		s.cfg.Logger.Warn(what, append(why, zap.Stringer("alarm", a.Alarm), zap.String("member-id", strconv.FormatUint(a.MemberID, 16)),
+		s.cfg.Logger.Warn(what, append(why, zap.Stringer("alarm", a.Alarm), zap.Stringer("member-id", raftid.StoreID(a.MemberID)),
 			zap.String("remote", ClientAddress(ctx)))...)
 	}
 	return found, result.rev, result.err

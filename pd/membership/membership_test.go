@@ -120,6 +120,9 @@ func TestStrictChecks(t *testing.T) {
 		if got == pdpb.RefusedUnhealthy && !regexp.MustCompile(`members \[[2-9 ]+\]`).MatchString(err.Error()) {
 			t.Errorf("%s: %q does not name the unhealthy members", tc.members, err)
 		}
+		if _, settling := errors.AsType[SettlingError](err); settling != (tc.members == "hhr") {
+			t.Errorf("%s: settling is %t", tc.members, settling)
+		}
 		if got != tc.want {
 			t.Errorf("%v with members %s: got %q, want %q", &tc.cmd, tc.members, got, tc.want)
 		}

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -19,7 +20,7 @@ type Connected func(raftid.StoreID) (time.Duration, bool)
 // They depend on its connections, so the command must carry the table's version. Errors wrap a pdpb.Refusal.
 func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connected Connected) error {
 	var voters, started, healthy int
-	var unhealthy []raftid.StoreID
+	var unhealthy []*pdpb.Member
 	for i := range c.Members {
 		m := &c.Members[i]
 		if m.State == pdpb.MemberLearner || m.Leaving {
@@ -32,7 +33,7 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 		if age, up := connected(m.ID); m.ID == self || up && age >= HealthInterval {
 			healthy++
 		} else {
-			unhealthy = append(unhealthy, m.ID)
+			unhealthy = append(unhealthy, m)
 		}
 	}
 	target, known := c.Member(cmd.Member)
@@ -43,7 +44,7 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 		case !cmd.Learner && started < raftid.Quorum(voters+1):
 			return pdpb.RefusedNotEnoughStarted
 		case healthy < raftid.Quorum(voters+1):
-			return unhealthyError(unhealthy)
+			return unhealthyError(unhealthy, connected)
 		}
 	case pdpb.PromoteMember:
 		if target.State == pdpb.MemberLearner && started+1 < raftid.Quorum(voters+1) {
@@ -60,7 +61,7 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 			return pdpb.RefusedNotEnoughStarted
 		}
 		if _, up := connected(target.ID); (up || target.ID == self) && healthy-1 < raftid.Quorum(voters-1) {
-			return unhealthyError(unhealthy)
+			return unhealthyError(unhealthy, connected)
 		}
 	}
 	return nil
@@ -74,6 +75,21 @@ func CheckJoin(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connecte
 	return CheckStrict(settled, cmd, self, connected)
 }
 
-func unhealthyError(members []raftid.StoreID) error {
-	return fmt.Errorf("%w: the new quorum depends on members %v, which are down or connected for less than %s", pdpb.RefusedUnhealthy, members, HealthInterval)
+// SettlingError is a refusal that will end by itself: every member is connected, but some only just.
+type SettlingError struct{ error }
+
+func (e SettlingError) Unwrap() error { return e.error }
+
+func unhealthyError(members []*pdpb.Member, connected Connected) error {
+	var names []string
+	allUp := true
+	for _, m := range members {
+		_, up := connected(m.ID)
+		names, allUp = append(names, cmp.Or(m.Name, m.ID.String())), allUp && up
+	}
+	err := fmt.Errorf("%w: the new quorum depends on members %v, which are down or connected for less than %s", pdpb.RefusedUnhealthy, names, HealthInterval)
+	if allUp {
+		return SettlingError{err}
+	}
+	return err
 }

@@ -74,3 +74,6 @@ func (t *Transport) Stopping(id raftid.StoreID) bool {
 	p := t.peer(id)
 	return p != nil && p.claim.absence.stopping(time.Now())
 }
+
+// LocalIsStopping reports whether this store has announced a planned stop.
+func (t *Transport) LocalIsStopping() bool { return t.ownClaim().Stopping }

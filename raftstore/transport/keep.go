@@ -128,7 +128,7 @@ func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) 
 			var logging sync.WaitGroup
 			if method == methodFrames && c.route != last {
 				logging.Go(func() {
-					if c.outlasts(p.claim.absence.quietUntil(newUntil)) {
+					if p.routeIsNews(c, p.claim.absence.quietUntil(newUntil)) {
 						last = c.route
 						p.logRoute(last)
 					}
@@ -162,6 +162,19 @@ func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) 
 		case <-wait.C:
 		}
 	}
+}
+
+// routeIsNews waits until a connection's route is worth logging, and returns false if the connection ends earlier. A
+// detour from a peer's first moments is not, while the direct link works and the route has only to return to it.
+func (p *peer) routeIsNews(c *connection, quietUntil time.Time) bool {
+	early := c.route != route.Direct && time.Now().Before(quietUntil)
+	for c.outlasts(quietUntil) {
+		if !early || !p.t.Direct(p.id) {
+			return true
+		}
+		quietUntil = time.Now().Add(p.t.cfg.DownAfter)
+	}
+	return false
 }
 
 // outlasts waits until a time, and returns false if the connection ends earlier.

@@ -172,11 +172,13 @@ func (n *Node) join(ctx context.Context) error {
 					here++
 				}
 			}
-			what := "waiting for the placement group to elect a leader"
+			what, level := "waiting for the placement group to elect a leader", zap.WarnLevel
 			if quorum := raftid.Quorum(len(voters)); here < quorum {
 				what = fmt.Sprintf("waiting for a quorum of the placement group: %d of its %d members are reachable, and a quorum is %d", here, len(voters), quorum)
+			} else if obstacle == "" && time.Since(began) < 3*downAfter(n.cfg) { // an election may take two timeouts
+				level = zap.InfoLevel
 			}
-			n.log.Warn(cmp.Or(obstacle, what), zap.Duration("waited", time.Since(began)))
+			n.log.Log(level, cmp.Or(obstacle, what), zap.Duration("waited", time.Since(began)))
 			continue
 		}
 		break

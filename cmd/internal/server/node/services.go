@@ -223,7 +223,7 @@ func (n *Node) observeReplica(h *host.Replica) host.Observer {
 func (n *Node) openDiagnostics() {
 	n.health = health.New(health.Config{
 		Peers: n.peers, Local: health.Node{Self: n.self, Oracle: n.oracle, Store: n.store, Host: n.host, Users: n.users, Table: n.table, Network: n.net},
-		Limits: cmp.Or(n.tuning.health, health.DefaultLimits(n.cfg.ElectionTimeout())), Registry: n.registry, Logger: n.log,
+		Limits: cmp.Or(n.tuning.health, health.DefaultLimits(n.cfg.ElectionTimeout())), Registry: n.registry, Logger: n.log, Stopping: n.net.LocalIsStopping,
 	})
 	n.gate = survey.NewGate(survey.GateConfig{
 		Joining: n.identity.Joining, InitialMode: n.initialMode(), ElectionTimeout: n.cfg.ElectionTimeout(),

@@ -9,7 +9,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -67,21 +69,23 @@ func TestPlannedChangesLogNoWarning(t *testing.T) {
 	if !isBraid(t) {
 		t.Skip("etcd warns")
 	}
-	c := tc.New(t, bounds, tc.Braid(t), 3, "--region-replicas=3", regionArgs[0])
+	c := tc.New(t, bounds, tc.Braid(t), 3, regionArgs[0])
 	c.StartProduction()
-	c.PutMany("c", 100)
+	kv := c.Dial(c.Nodes...)
+	c.NewLoad().Repeat(50*time.Millisecond, time.Second, func(ctx context.Context) error { return tc.ErrOf(kv.Put(ctx, "c", "v")) })
 	logs := &logReader{t, c.Dir, map[string]int{}}
 	logs.next()
 
-	for range 3 {
-		n := c.NewNode()
-		n.Args = append(n.Args, "--join="+c.Nodes[0].ClientURL(), "--join-user=root:root-password")
-		c.StartNodes(n)
-		c.Nodes = append(c.Nodes, n)
+	for _, joiners := range [][]*proc.Node{{c.NewNode()}, {c.NewNode(), c.NewNode()}} {
+		for _, n := range joiners {
+			n.Args = append(n.Args, "--join="+c.Nodes[0].ClientURL(), "--join-user=root:root-password")
+		}
+		c.StartNodes(joiners...)
+		c.Nodes = append(c.Nodes, joiners...)
 	}
-	bounds.Eventually(t, "replicas on every member", func(context.Context) error {
-		if stores := c.Stores().Stores; slices.ContainsFunc(stores, func(s tc.Store) bool { return s.State != "voter" || s.Replicas == 0 }) {
-			return fmt.Errorf("%+v", stores)
+	bounds.Eventually(t, "five voters in every region", func(context.Context) error {
+		if regions := c.Regions(); slices.ContainsFunc(regions, func(r tc.Region) bool { return !r.HasVoters(5) }) {
+			return fmt.Errorf("%+v", regions)
 		}
 		return nil
 	})
@@ -127,7 +131,7 @@ func TestClusterStopLogsNoWarning(t *testing.T) {
 	local := func(args ...string) {
 		bounds.Run(t, tc.Braid(t), slices.Concat([]string{"cluster"}, args, []string{"--dir", dir})...).Succeeds()
 	}
-	t.Cleanup(func() { local("stop") })
+	defer local("stop")
 	logs := &logReader{t, dir, map[string]int{}}
 	port := tc.FreePorts(t, 6)
 	for range 3 {

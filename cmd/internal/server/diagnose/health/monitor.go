@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -36,6 +37,8 @@ type Config struct {
 	Local    Local
 	Registry prometheus.Registerer
 	Logger   *zap.Logger
+	// Stopping, if set, reports a planned stop. Problems are then left to the logs of the members that remain.
+	Stopping func() bool
 }
 
 // Monitor keeps a Report up to date. It is safe for concurrent use.
@@ -119,7 +122,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { m.awaitCaughtUp(ctx, interval) })
-	t, log := tracker{limits: m.cfg.Limits}, problemLog{Logger: m.cfg.Logger}
+	t, log := tracker{limits: m.cfg.Limits}, problemLog{Logger: m.cfg.Logger, peers: m.cfg.Peers}
 	for announced := false; ; {
 		select {
 		case <-ctx.Done():
@@ -130,7 +133,9 @@ func (m *Monitor) Run(ctx context.Context) {
 		local := m.update(t.observe(m.cfg.Local.Samples, interval))
 		m.catchUp.samples.Add(1)
 		m.advanceIndex()
-		log.note(m.Report(), time.Now())
+		if m.cfg.Stopping == nil || !m.cfg.Stopping() {
+			log.note(m.Report(), time.Now())
+		}
 		if len(local) > 0 || announced {
 			m.announce(ctx, local, interval)
 		}
@@ -174,6 +179,7 @@ func (m *Monitor) announce(ctx context.Context, local []*healthpb.Replica, timeo
 // problemLog writes one line per kind of problem, however many regions have it.
 type problemLog struct {
 	*zap.Logger
+	peers  *peercall.Endpoint
 	logged map[Kind]time.Time // of the current problems
 }
 
@@ -186,11 +192,20 @@ func (l *problemLog) note(r *Report, now time.Time) {
 		if logged[p.Kind] = l.logged[p.Kind]; now.Sub(logged[p.Kind]) >= remindEvery {
 			logged[p.Kind] = now
 			l.Warn("region "+predicates[p.Kind], zap.Uint64("region", uint64(p.Region)), zap.Stringer("range", p.Span),
-				zap.Stringer("problem", p), zap.Int("affected", r.counts[p.Kind]))
+				zap.Stringer("problem", p), zap.Int("affected", r.counts[p.Kind]), zap.Strings("members-down", l.membersDown()))
 		}
 	}
 	if len(logged) == 0 && len(l.logged) > 0 {
 		l.Info("all regions are healthy again")
 	}
 	l.logged = logged
+}
+
+func (l *problemLog) membersDown() (names []string) {
+	for _, m := range l.peers.Table().Members {
+		if !l.peers.Alive(m.ID) {
+			names = append(names, cmp.Or(m.Name, m.ID.String()))
+		}
+	}
+	return names
 }

@@ -25,6 +25,7 @@ import (
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/gateway"
 	"braid/internal/raftid"
+	"braid/pd/membership"
 )
 
 const (
@@ -34,6 +35,8 @@ const (
 	addTimeout    = 10 * time.Second
 	retryInterval = 500 * time.Millisecond
 	logInterval   = 10 * time.Second
+	// settleTime is how long "unhealthy cluster" may only mean that a member, such as the previous joiner, is new.
+	settleTime = 2 * membership.HealthInterval
 )
 
 // Joiner obtains a member id for a candidate.
@@ -64,9 +67,10 @@ func (r refusal) Unwrap() error { return r.error }
 
 // Run returns once the cluster lists a member for the candidate.
 func (j *Joiner) Run(ctx context.Context) (Place, error) {
-	remind := rate.Sometimes{Interval: logInterval}
+	note, remind := rate.Sometimes{First: 1}, rate.Sometimes{Interval: logInterval}
 	for began := time.Now(); ; {
 		var problems []error
+		settling := time.Since(began) < settleTime
 		for _, url := range j.Endpoints {
 			place, err := j.attempt(ctx, url)
 			if _, refused := errors.AsType[refusal](err); refused {
@@ -75,6 +79,7 @@ func (j *Joiner) Run(ctx context.Context) (Place, error) {
 			if err == nil {
 				return place, nil
 			}
+			settling = settling && errors.Is(err, rpctypes.ErrGRPCUnhealthy)
 			problems = append(problems, fmt.Errorf("%s: %s", url, status.Convert(err).Message()))
 		}
 		if ctx.Err() != nil {
@@ -83,8 +88,12 @@ func (j *Joiner) Run(ctx context.Context) (Place, error) {
 		if !j.responded && time.Since(began) >= j.Patience {
 			return Place{}, fmt.Errorf("cannot join: no member of --join has responded, and nothing was added: %w", errors.Join(problems...))
 		}
-		remind.Do(func() {
-			j.Log.Warn("waiting for the cluster to add this member", zap.Duration("waited", time.Since(began)), zap.Error(errors.Join(problems...)))
+		sometimes, level := &remind, zap.WarnLevel
+		if settling {
+			sometimes, level = &note, zap.InfoLevel
+		}
+		sometimes.Do(func() {
+			j.Log.Log(level, "waiting for the cluster to add this member", zap.Duration("waited", time.Since(began)), zap.Error(errors.Join(problems...)))
 		})
 		if err := task.Sleep(ctx, retryInterval); err != nil {
 			return Place{}, err

@@ -145,11 +145,15 @@ func (s *Service) submit(ctx context.Context, cmd pdpb.Command) error {
 	if err == nil {
 		err = s.checkAndPropose(ctx, &cmd)
 	}
-	if err != nil {
-		s.cfg.Logger.Warn("membership request failed", zap.Stringer("request", &cmd), zap.Error(err))
+	if _, settling := errors.AsType[membership.SettlingError](err); settling && gateway.IsJoin(ctx) {
+		s.cfg.Logger.Info("a joining node has to wait for members that have just connected", zap.Error(err))
 		return err
 	}
-	s.cfg.Logger.Info("membership request accepted", zap.Stringer("request", &cmd))
+	if err != nil {
+		s.cfg.Logger.Warn("membership request failed", append(commandFields("request", &cmd), zap.Error(err))...)
+		return err
+	}
+	s.cfg.Logger.Info("membership request accepted", commandFields("request", &cmd)...)
 	return nil
 }
 

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"sync"
 
-	"go.uber.org/zap"
-
 	"braid/cmd/internal/rpc/adminpb"
 	"braid/internal/raftid"
 	"braid/pd/membership"
@@ -122,7 +120,7 @@ func (s *Service) drive(ctx context.Context, next func(placement.View) (*pdpb.Co
 		}
 		switch res.Refusal {
 		case 0:
-			s.cfg.Logger.Info("membership request accepted", zap.Stringer("request", cmd))
+			s.cfg.Logger.Info("membership request accepted", commandFields("request", cmd)...)
 		case pdpb.RefusedStale:
 		default:
 			return res.Err()

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/base/task"
+	"braid/internal/raftid"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
@@ -169,7 +170,7 @@ func (r *runner) finish(ctx context.Context, cmd *pdpb.Command) error {
 		return err
 	}
 	if res.Refusal == 0 && cmd.Member != 0 {
-		r.cfg.Logger.Info("membership change completed", zap.Stringer("change", cmd))
+		r.cfg.Logger.Info("membership change completed", commandFields("change", cmd)...)
 	}
 	return res.Err()
 }
@@ -181,6 +182,19 @@ func (r *runner) logFinished(finished []placement.Operator) {
 		if o.Kind == placement.TransferLeader {
 			level = zap.DebugLevel // there can be thousands, and each new leader is logged anyway
 		}
-		r.cfg.Logger.Log(level, "operator finished", zap.Stringer("operator", &o), zap.String("result", o.Result), zap.Duration("took", r.now()-o.Began))
+		r.cfg.Logger.Log(level, "operator finished", zap.Stringer("operator", &o), storeField("from", o.From), storeField("to", o.To),
+			zap.String("result", o.Result), zap.Duration("took", r.now()-o.Began))
 	}
+}
+
+// commandFields repeats a command's stores in fields of their own, to which the log adds names.
+func commandFields(key string, cmd *pdpb.Command) []zap.Field {
+	return []zap.Field{zap.Stringer(key, cmd), storeField("member", cmd.Member), storeField("from", cmd.Move.From), storeField("to", cmd.Move.To)}
+}
+
+func storeField(key string, id raftid.StoreID) zap.Field {
+	if id == 0 {
+		return zap.Skip()
+	}
+	return zap.Stringer(key, id)
 }
