@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+	"gopkg.in/natefinch/lumberjack.v2"
 
 	"braid/cmd/internal/base/config/logfile"
 	"braid/cmd/internal/base/config/logqueue"
@@ -135,6 +137,16 @@ func (c *Config) openLogOutput(name string) (io.WriteCloser, error) {
 		name = u.Path
 	}
 	return c.openLogFile(name, logfile.Options{Rotate: c.EnableLogRotation, Rotation: c.LogRotationJSON})
+}
+
+// rotationNote names a mistyped key, which would leave the log without its bound. Opening the log refuses other mistakes.
+func rotationNote(v string) string {
+	strict := json.NewDecoder(strings.NewReader(v))
+	strict.DisallowUnknownFields()
+	if err := strict.Decode(&lumberjack.Logger{}); err != nil && json.Unmarshal([]byte(v), &lumberjack.Logger{}) == nil {
+		return "ignoring a key of the log rotation config: " + err.Error()
+	}
+	return ""
 }
 
 // IsLogFile reports whether a value of --log-outputs or --audit-log names a file, and not a stream.

@@ -225,7 +225,7 @@ var Table = []Flag{
 	{Name: "enable-log-rotation", Kind: Bool, Default: "false", Usage: "Enable rotation of a single log-outputs file.",
 		value: boolean(func(c *Config) *bool { return &c.EnableLogRotation })},
 	{Name: "log-rotation-config-json", Default: defaultLogRotation, Usage: "Settings of the log rotation, as JSON.",
-		value: text(func(c *Config) *string { return &c.LogRotationJSON })},
+		note: rotationNote, value: text(func(c *Config) *string { return &c.LogRotationJSON })},
 	{Name: "audit-log", Usage: "File, stdout or stderr, for a record of writes, administrative calls and denials as JSON lines, without values. A file rotates as --log-rotation-config-json says.",
 		value: text(func(c *Config) *string { return &c.AuditLog })},
 

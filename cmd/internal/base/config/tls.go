@@ -116,15 +116,19 @@ func (c *Config) VerifiedFiles(dialsTLS bool) (files []trust.File) {
 	client, peer := &c.ClientTLS, &c.PeerTLS
 	servesClients := slices.ContainsFunc(slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs, c.ListenMetricsURLs), Secure)
 	add(servesClients && c.generated.client, trust.File{Flag: trust.GeneratedFlag, Path: client.CertFile})
-	add(servesClients && !c.generated.client, trust.File{Flag: "cert-file", Path: client.CertFile})
+	add(servesClients && !c.generated.client, trust.File{Flag: "cert-file", Path: client.CertFile, URLs: c.AdvertiseClientURLs})
 	add(servesClients, trust.File{Flag: "trusted-ca-file", Path: client.TrustedCAFile, CAs: true, Used: c.clientCAs})
 	if c.generated.peer { // such members verify nothing of each other
 		return files
 	}
 	servesPeers := slices.ContainsFunc(c.ListenPeerURLs, Secure)
 	authenticates := dialsTLS && (peer.ClientCertAuth || peer.TrustedCAFile != "")
-	add(servesPeers || authenticates && peer.ClientCertFile == "", trust.File{Flag: "peer-cert-file", Peer: true, Path: peer.CertFile, Counterpart: peer.TrustedCAFile})
-	add(authenticates, trust.File{Flag: "peer-client-cert-file", Peer: true, Path: peer.ClientCertFile, Counterpart: peer.TrustedCAFile})
+	served := trust.File{Flag: "peer-cert-file", Peer: true, Path: peer.CertFile, Counterpart: peer.TrustedCAFile, URLs: c.InitialAdvertisePeerURLs}
+	if peer.ClientCertFile == "" {
+		served.CommonNames = peer.AllowedCNs
+	}
+	add(servesPeers || authenticates && peer.ClientCertFile == "", served)
+	add(authenticates, trust.File{Flag: "peer-client-cert-file", Peer: true, Path: peer.ClientCertFile, Counterpart: peer.TrustedCAFile, CommonNames: peer.AllowedCNs})
 	add(servesPeers || dialsTLS, trust.File{Flag: "peer-trusted-ca-file", Peer: true, Path: peer.TrustedCAFile, CAs: true, Counterpart: peer.CertFile})
 	return files
 }

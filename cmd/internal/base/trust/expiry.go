@@ -3,6 +3,7 @@ package trust
 import (
 	"bytes"
 	"crypto/x509"
+	"net/url"
 	"slices"
 	"time"
 
@@ -41,6 +42,9 @@ type File struct {
 	Counterpart string
 	// Used, if set, knows the CAs of a list that clients depend on.
 	Used *UsedCAs
+	// URLs are where others expect a chain, and CommonNames, if any, those of which they require one.
+	URLs        []url.URL
+	CommonNames []string
 }
 
 // Certificates reads a node's certificate files on each use, as its handshakes do. It is a Prometheus collector.

@@ -1,7 +1,7 @@
 package trust
 
 import (
-	"crypto/x509"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -21,17 +21,30 @@ func (c Certificates) Warn(now time.Time) {
 		}
 	}
 	for _, f := range c.Files() {
-		if f.CAs || f.Counterpart == "" {
-			continue
+		if !f.CAs {
+			c.warnOfChain(f)
 		}
-		var cas []*x509.Certificate
-		chain, err := c.Loaded.inUse(f.Path, false)
-		if err == nil {
-			cas, err = c.Loaded.inUse(f.Counterpart, true)
+	}
+}
+
+func (c Certificates) warnOfChain(f File) {
+	chain, err := c.Loaded.inUse(f.Path, false)
+	if err != nil {
+		return // Read has logged it
+	}
+	log := c.Logger.With(zap.String("flag", f.Flag), zap.String("path", f.Path))
+	for _, u := range f.URLs {
+		if err := chain[0].VerifyHostname(u.Hostname()); err != nil && u.Scheme == "https" {
+			log.Warn("certificate is not valid for an advertised URL", zap.String("url", u.String()), zap.Error(err))
 		}
-		if err == nil && !Trusts(cas, chain) { // Read has logged an error
-			c.Logger.Warn("certificate's issuer is missing from --peer-trusted-ca-file; peers with the same file would refuse it",
-				zap.String("flag", f.Flag), zap.String("path", f.Path))
-		}
+	}
+	if name := chain[0].Subject.CommonName; len(f.CommonNames) > 0 && !slices.Contains(f.CommonNames, name) {
+		log.Warn("certificate's common name is not in --peer-cert-allowed-cn; peers with the same flag would refuse it", zap.String("common-name", name))
+	}
+	if f.Counterpart == "" {
+		return
+	}
+	if cas, err := c.Loaded.inUse(f.Counterpart, true); err == nil && !Trusts(cas, chain) {
+		log.Warn("certificate's issuer is missing from --peer-trusted-ca-file; peers with the same file would refuse it")
 	}
 }
