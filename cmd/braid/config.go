@@ -21,10 +21,7 @@ free, the stored data is intact, or the cluster accepts the node.
 
 Exit status: 0 nothing to report, 2 usage error or unknown flag, 3 warnings, 4 a start would fail.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			args, err := cli.TakeOutputFlag(cmd, args)
-			if err != nil {
-				return usage(err)
-			}
+			_, args = cli.SplitOutputFlag(args)
 			report, err := configcheck.Run(cmd.Context(), args, os.Environ())
 			switch {
 			case errors.Is(err, configcheck.ErrHelp):

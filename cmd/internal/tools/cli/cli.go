@@ -84,10 +84,9 @@ func checkFormat(cmd *cobra.Command) error {
 	return nil
 }
 
-// TakeOutputFlag applies the output flag of a command that takes a node's flags, and returns those. They may have a
-// single dash, so -wal-dir is not -w.
-func TakeOutputFlag(cmd *cobra.Command, args []string) (rest []string, err error) {
-	var own []string
+// SplitOutputFlag separates the output flag from the arguments of a command that takes a node's flags, and so disables
+// cobra's parser. A node's flags may have a single dash, so -wal-dir is not -w.
+func SplitOutputFlag(args []string) (own, rest []string) {
 	for i := 0; i < len(args); i++ {
 		switch name, _, inline := strings.Cut(args[i], "="); {
 		case name == "-ojson" || name == "-wjson":
@@ -101,10 +100,7 @@ func TakeOutputFlag(cmd *cobra.Command, args []string) (rest []string, err error
 			i++
 		}
 	}
-	if err := cmd.Flags().Parse(own); err != nil {
-		return nil, err
-	}
-	return rest, checkFormat(cmd)
+	return own, rest
 }
 
 // Execute runs the command that args name, and returns its output format. Any error before that command starts is a
@@ -112,7 +108,16 @@ func TakeOutputFlag(cmd *cobra.Command, args []string) (rest []string, err error
 func Execute(root *cobra.Command, args []string) (format string, err error) {
 	started := false
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
-		if err := checkRepeats(cmd, args); err != nil {
+		own := args
+		if cmd.DisableFlagParsing && cmd.Flag("write-out") == nil {
+			own = nil
+		} else if cmd.DisableFlagParsing {
+			own, _ = SplitOutputFlag(args)
+			if err := cmd.Flags().Parse(own); err != nil {
+				return err
+			}
+		}
+		if err := checkRepeats(cmd, own); err != nil {
 			return err
 		}
 		if err := checkFormat(cmd); err != nil {

@@ -23,7 +23,7 @@ func RefuseRepeats(fs *pflag.FlagSet, name, advice string) {
 // checkRepeats names each flag of which args give a value that another one replaces. Without RefuseRepeats it is no
 // error, because scripts override a flag by appending it.
 func checkRepeats(cmd *cobra.Command, args []string) error {
-	if cmd.DisableFlagParsing || !cmd.HasParent() { // the root only reports an unknown command
+	if !cmd.HasParent() { // the root only reports an unknown command
 		return nil
 	}
 	// A second set keeps the command's arguments as cobra has parsed them.
