@@ -93,6 +93,7 @@ func (r *replay) read(ctx context.Context, conn *grpc.ClientConn) error {
 		if err != nil || compacted == 0 {
 			return err
 		}
+		r.head = max(r.head, compacted)
 		r.oldest = max(compacted, r.oldest+1) // a restored cluster may lack a part of its oldest revision (W6)
 	}
 	return r.events.Close()
