@@ -152,7 +152,7 @@ func TestRestoreOnlyMissing(t *testing.T) {
 	}{
 		{"\ufeff" + strings.ReplaceAll(string(text), "\n", "\r\n"), exitOK, "the restore created 5 keys"},
 		{"", exitError, "is not an undo file"},
-		{string(text) + `9 "/a/tor`, exitError, "line 7 of"},
+		{string(text) + `9 "/a/tor`, exitOK, "line 7 of"},
 		{string(text) + `9 "/b/other"`, exitError, "line 7 of"},
 		{`{"braidUndoForCluster":"1","patterns":["/a/"]}`, exitError, "is from cluster 1"},
 	} {
@@ -203,9 +203,12 @@ func TestRestoreOnlyMissingRacesWithClients(t *testing.T) {
 	}
 	const first = "/a/prompt=client /a/2=then /a/1=then /a/3=then /a/lost=then /a/unsent=then /a/interrupt=then"
 	s.expectKeys(first)
+	text, err := os.ReadFile(file)
+	s.ok(nil, err)
+	s.ok(nil, os.WriteFile(file, append(text, `9 "/a/tor`...), 0o600)) // as after a full disk
 	b.restore("--match /a/ --only-missing --yes --undo-file "+file, exitOK, "created 2 keys")
 	s.expectKeys(first + " /a/last=then /a/unplanned=then")
-	expectRun(t, fmt.Sprintf("restore --undo %s --yes --endpoints %s", file, s.url), exitOK, "deleted 6 keys")
+	expectRun(t, fmt.Sprintf("restore --undo %s --yes --endpoints %s", file, s.url), exitOK, "deleted 6 keys", "is damaged")
 	s.expectKeys("/a/prompt=client /a/2=then /a/lost=then")
 }
 

@@ -68,7 +68,7 @@ func Run(ctx context.Context, r *repository.Reader, cluster *changes.Source, o O
 	}
 	origin := r.Logs[slices.IndexFunc(r.Logs, func(l repository.Log) bool { return l.Timeline == p.Timeline })].Cluster
 	if origin != cluster.Cluster() && !o.AcceptOtherCluster {
-		return res, fmt.Errorf("the target is from cluster %x, and the endpoints belong to cluster %x; check both, or pass --accept-other-cluster", origin, cluster.Cluster())
+		return res, failure.Invalid.Errorf("the target is from cluster %x, and the endpoints belong to cluster %x; check both, or pass --accept-other-cluster", origin, cluster.Cluster())
 	}
 	fmt.Fprintf(o.Out, "the target is revision %d of timeline %d (--to-position %d), last changed at %s\n", p.Revision, p.Timeline, p.Position, repository.FormatTime(p.Time))
 

@@ -89,6 +89,8 @@ func (f undoFile) begin(header string) error {
 		_, err = f.WriteString(header)
 	case string(existing) != header:
 		err = failure.Invalid.Errorf("%s exists, and is not the undo file of a restore of the same keys in this cluster", f.Name())
+	default: // a full disk may have torn the last line
+		_, err = f.WriteString("\n")
 	}
 	return err
 }
@@ -125,8 +127,14 @@ func (j *job) readUndoFile(ctx context.Context, name string) (h undoHeader, err 
 		number, quoted, _ := strings.Cut(lines.Text(), " ")
 		revision, numberErr := strconv.ParseInt(number, 10, 64)
 		key, keyErr := strconv.Unquote(quoted)
-		if numberErr != nil || keyErr != nil || revision < 1 || !h.Contains([]byte(key)) {
-			return h, failure.Invalid.Errorf("line %d of %s is not a revision with one of the restore's keys", n, name)
+		switch {
+		case lines.Text() == "":
+			continue
+		case numberErr != nil || keyErr != nil || revision < 1:
+			fmt.Fprintf(j.Out, "warning: line %d of %s is damaged, so its key stays\n", n, name)
+			continue
+		case !h.Contains([]byte(key)):
+			return h, failure.Invalid.Errorf("line %d of %s has a key that the restore did not select", n, name)
 		}
 		if err := j.target.AddVersion(ctx, &mvcc.Version{Key: []byte(key), Mod: mvcc.Revision(revision)}); err != nil {
 			return h, err
