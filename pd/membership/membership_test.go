@@ -149,3 +149,22 @@ func TestJoinIgnoresOtherJoiners(t *testing.T) {
 		}
 	}
 }
+
+func TestAbandonedJoinsAreBoundedAndRemovable(t *testing.T) {
+	c := &pdpb.Cluster{}
+	for id := range raftid.StoreID(3) {
+		c.Members = append(c.Members, pdpb.Member{Store: pdpb.Store{ID: id + 1}, State: pdpb.MemberVoter, Started: true})
+	}
+	connected := func(id raftid.StoreID) (time.Duration, bool) { return HealthInterval, id <= 3 }
+	for CheckJoin(c, &pdpb.Command{Kind: pdpb.AddMember}, 1, connected) == nil && len(c.Members) < 100 {
+		c.Members = append(c.Members, pdpb.Member{Store: pdpb.Store{ID: raftid.StoreID(len(c.Members) + 1)}, State: pdpb.MemberPromoting})
+	}
+	if got := len(c.Members) - 3; got != unstartedJoinersMax {
+		t.Errorf("%d joins were accepted, want %d", got, unstartedJoinersMax)
+	}
+	for id, want := range map[raftid.StoreID]error{4: nil, 3: pdpb.RefusedNotEnoughStarted} {
+		if err := CheckStrict(c, &pdpb.Command{Kind: pdpb.RemoveMember, Member: id}, 1, connected); !errors.Is(err, want) {
+			t.Errorf("removing member %d: %v, want %v", id, err, want)
+		}
+	}
+}

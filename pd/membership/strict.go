@@ -51,7 +51,8 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 			return pdpb.RefusedNotEnoughStarted
 		}
 	case pdpb.RemoveMember:
-		if !known || target.State == pdpb.MemberLearner || target.Leaving {
+		// Abandoned joins can outnumber the started members, and must then still be removable.
+		if !known || target.State == pdpb.MemberLearner || target.Leaving || isUnstartedJoiner(&target) {
 			break
 		}
 		if target.Started {
@@ -67,9 +68,17 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 	return nil
 }
 
+// unstartedJoinersMax keeps a user who may only join from growing the member table without bound. Further nodes wait.
+const unstartedJoinersMax = 32
+
+func isUnstartedJoiner(m *pdpb.Member) bool { return m.State == pdpb.MemberPromoting && !m.Started }
+
 // CheckJoin is CheckStrict for a running node that adds itself. Members that are still joining do not count, so several
 // can join at once and one that has died blocks no other. No group depends on a member before it has caught up.
 func CheckJoin(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connected Connected) error {
+	if count(c, isUnstartedJoiner) >= unstartedJoinersMax {
+		return fmt.Errorf("%w: %d members were added and have not started; remove those that never will", pdpb.RefusedNotEnoughStarted, unstartedJoinersMax)
+	}
 	settled := clone(c)
 	settled.Members = slices.DeleteFunc(settled.Members, func(m pdpb.Member) bool { return m.State == pdpb.MemberPromoting })
 	return CheckStrict(settled, cmd, self, connected)
