@@ -115,6 +115,7 @@ func TestConfigCheck(t *testing.T) {
 	}
 	expectUsageError(t, "config check --data-dri=x")
 	expectUsageError(t, "config check -o")
+	expectUsageError(t, "config check --version")
 }
 
 func TestConfigCheckAgreesWithTheStart(t *testing.T) {

@@ -44,10 +44,13 @@ func Run(ctx context.Context, args, environ []string) (*Report, error) {
 	if _, usage := errors.AsType[*config.UsageError](err); usage {
 		return nil, err
 	}
-	if err == nil && p.Config == nil {
+	switch {
+	case err != nil:
+	case p.Help:
 		return nil, ErrHelp
-	}
-	if err == nil {
+	case p.Version:
+		return nil, &config.UsageError{Msg: "--version starts no node, so there is nothing to check"}
+	default:
 		log := zap.New(core)
 		for _, n := range p.Notices {
 			log.Log(n.Level, n.Text, n.Fields...)
