@@ -21,7 +21,7 @@ type absence struct {
 	expectedUntil time.Time // connections to it may fail
 }
 
-// announce notes that the peer has said that it stops.
+// announce notes that the peer has said that it stops as planned.
 func (a *absence) announce(now time.Time, downAfter time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -69,11 +69,11 @@ func (a *absence) quietUntil(least time.Time) time.Time {
 	return a.expectedUntil
 }
 
-// Stopping reports whether a peer has just announced a planned stop. It may have ended since.
+// Stopping reports whether a peer's last known process has said that it stops. It may have ended since.
 func (t *Transport) Stopping(id raftid.StoreID) bool {
 	p := t.peer(id)
-	return p != nil && p.claim.absence.stopping(time.Now())
+	return p != nil && (p.claim.load().Stopping || p.claim.absence.stopping(time.Now()))
 }
 
-// LocalIsStopping reports whether this store has announced a planned stop.
+// LocalIsStopping reports whether this store has said that it stops.
 func (t *Transport) LocalIsStopping() bool { return t.ownClaim().Stopping }

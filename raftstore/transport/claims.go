@@ -65,9 +65,6 @@ func (p *peer) receiveClaim(payload []byte) error {
 		return err
 	}
 	p.claim.last.Store(&claim)
-	if claim.Stopping {
-		p.claim.absence.announce(time.Now(), p.t.cfg.DownAfter)
-	}
 	for {
 		highest := p.t.peersIndex.Load()
 		if claim.Index <= highest {

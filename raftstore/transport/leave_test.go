@@ -22,7 +22,7 @@ func TestLeaveWaitsForWritesAndStopsNewOnes(t *testing.T) {
 	written, left := make(chan error, 1), make(chan error, 1)
 	go func() { _, err := caller.Call(t.Context(), 2, write, nil); written <- err }()
 	reply := <-replies
-	go func() { left <- leaver.Leave(t.Context()); leaver.stop(); close(left) }()
+	go func() { left <- leaver.Leave(t.Context(), true); leaver.stop(); close(left) }()
 	q := caller.peer(2).calls
 	eventually(t, "the notice", func() bool {
 		q.mu.Lock()

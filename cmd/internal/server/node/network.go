@@ -171,10 +171,10 @@ func (r *refusals) hopeless(table *pdpb.Cluster, after time.Duration) error {
 }
 
 // leavePeers lets the writes that peers have forwarded finish, and keeps further ones away.
-func leavePeers(ctx context.Context, net *transport.Transport, timeout time.Duration, log *zap.Logger) {
+func leavePeers(ctx context.Context, net *transport.Transport, planned bool, timeout time.Duration, log *zap.Logger) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err := net.Leave(ctx); err != nil {
+	if err := net.Leave(ctx, planned); err != nil {
 		log.Warn("stopping before all forwarded writes have finished", zap.Error(err))
 	}
 }

@@ -286,7 +286,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.onClose(func(ctx context.Context) error { // last, so first
 		n.store.Leaders.TransferAll(ctx, n.tuning.handOverMax)
-		leavePeers(ctx, n.net, n.tuning.handOverMax, n.log)
+		leavePeers(ctx, n.net, !n.failed.Load() || n.table().IsRemoved(n.self), n.tuning.handOverMax, n.log)
 		return nil
 	})
 	return nil
