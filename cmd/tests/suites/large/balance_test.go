@@ -10,14 +10,8 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
-const (
-	// tolerance is how far a node may be from the mean. The scheduler starts to balance at 10%.
-	tolerance = 0.15
-	// slowdownMax limits the put p99 during the moves, as a multiple of that before them.
-	slowdownMax = 3
-	// baselineTime gives a p99 some thousands of puts at the usual rates.
-	baselineTime = 30 * time.Second
-)
+// tolerance is how far a node may be from the mean. The scheduler starts to balance at 10%.
+const tolerance = 0.15
 
 // schedulerActivity follows braid operator list.
 type schedulerActivity struct {
@@ -68,9 +62,8 @@ func checkEven(what string, values []float64, nodes int) error {
 	return nil
 }
 
-// growUnderSteadyLoad requires that growth evens out bytes and leaders, costs the clients little, and then ends.
+// growUnderSteadyLoad requires that growth evens out bytes and leaders, and then ends.
 func (s *stage) growUnderSteadyLoad() {
-	load := s.steady
 	s.settle()
 	dealt := make([]float64, grownNodes)
 	for i := range s.regions() {
@@ -80,13 +73,7 @@ func (s *stage) growUnderSteadyLoad() {
 	if !divisible {
 		s.miss("balance is not judged, since %.0f regions are too few for %d nodes; raise -scale or lower -region-mib", total(dealt), grownNodes)
 	}
-	calm := time.Now()
-	s.doing("measuring the latency before growth")
-	tc.Must(s.t, proc.Wait(s.ctx, baselineTime))
-
-	began := time.Now()
 	s.addMembers()
-	balanced := s.scheduler.lastBusy
 	mebibytes, leaders := holdings(s.c)
 	s.note("bytes, furthest from the mean", 100*deviation(mebibytes), "%")
 	s.note("leaders, furthest from the mean", 100*deviation(leaders), "%")
@@ -99,14 +86,5 @@ func (s *stage) growUnderSteadyLoad() {
 	tc.Must(s.t, proc.Wait(s.ctx, *quiet))
 	if s.scheduler.poll(s.c) {
 		s.t.Errorf("the scheduler had started %d operators when it settled, and %d after another %v", started, s.scheduler.started, *quiet)
-	}
-
-	load.stop()
-	before, during := load.p99(calm, began), load.p99(began, balanced)
-	s.note("put p99 before", 1000*before.Seconds(), "ms")
-	s.note("put p99 during the moves", 1000*during.Seconds(), "ms")
-	s.note("put p99 afterwards", 1000*load.p99(balanced, time.Now()).Seconds(), "ms")
-	if during > slowdownMax*before {
-		s.miss("put p99 rose from %v to %v during the moves", before.Round(time.Microsecond), during.Round(time.Microsecond))
 	}
 }

@@ -4,11 +4,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	tc "braid/cmd/tests/testcluster"
+
+	"braid/cmd/tests/dataset"
 )
 
 // aged returns the keys of a correct store after ageing.
@@ -46,14 +47,14 @@ func TestModelFindsDamage(t *testing.T) {
 			},
 		} {
 			if _, err := m.check(m.all(), damage(aged(m)), false); err == nil {
-				t.Errorf("%s: a %s went unnoticed", set.name, name)
+				t.Errorf("%s: a %s went unnoticed", set.Name, name)
 			}
 		}
 	}
 }
 
 func TestReadBackFindsStaleAndLostKeys(t *testing.T) {
-	m := model{set: dataSets[0], keys: 2000}
+	m := model{set: dataset.Files, keys: 2000}
 	i, _ := changed(1)
 	kvs := slices.DeleteFunc(aged(m), func(kv *mvccpb.KeyValue) bool { return string(kv.Key) != m.key(i) })
 	written := kvs[0].ModRevision
@@ -74,19 +75,8 @@ func TestCheckEven(t *testing.T) {
 	}
 }
 
-func TestP99CountsOnlyItsPeriod(t *testing.T) {
-	var l steadyLoad
-	at := func(second int64) time.Time { return time.Unix(second, 0) }
-	for i := range int64(400) {
-		l.puts = append(l.puts, timedPut{due: at(i), took: time.Duration(400 - i)})
-	}
-	if got := l.p99(at(99), at(300)); got != 299 {
-		t.Errorf("p99 of 101 to 300 is %d, want 299", got)
-	}
-}
-
 func TestModelCounts(t *testing.T) {
-	m := model{set: dataSets[0], keys: 2000, deletedVolumes: 1}
+	m := model{set: dataset.Files, keys: 2000, deletedVolumes: 1}
 	kvs := slices.DeleteFunc(aged(m), func(kv *mvccpb.KeyValue) bool { return strings.HasPrefix(string(kv.Key), m.prefix(firstDoomed)) })
 	for from := int64(0); from < m.keys; from += 37 {
 		v := interval{from, min(from+333, m.keys)}
@@ -104,13 +94,13 @@ func TestModelCounts(t *testing.T) {
 }
 
 func TestObjectsHaveTheirSize(t *testing.T) {
-	m := newModel(dataSets[1], scaleMin)
+	m := newModel(dataset.Objects, scaleMin)
 	var bytes int64
 	for i := range m.keys {
 		bytes += int64(len(m.key(i)) + len(m.appendOriginal(nil, i)))
 	}
-	if mean := bytes / m.keys; mean < podBytes || mean > podBytes*102/100 {
-		t.Errorf("a pod has %d bytes on average, want just over %d", mean, podBytes)
+	if mean := bytes / m.keys; mean < dataset.PodBytes || mean > dataset.PodBytes*102/100 {
+		t.Errorf("a pod has %d bytes on average, want just over %d", mean, dataset.PodBytes)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"braid/cmd/tests/dataset"
 	"braid/cmd/tests/target"
 	tc "braid/cmd/tests/testcluster"
 )
@@ -88,7 +89,7 @@ func TestLife(t *testing.T) {
 	}
 	steps := slices.DeleteFunc(slices.Clone(allSteps), func(s step) bool { return s.cluster && *oneNode })
 	chosen := tc.Value(choose("stage", *only, steps, func(s step) string { return s.name }))(t)
-	sets := tc.Value(choose("data set", *setNames, dataSets, func(d dataSet) string { return d.name }))(t)
+	sets := tc.Value(choose("data set", *setNames, dataSets, func(d dataset.Set) string { return d.Name }))(t)
 	if len(sets) == 0 {
 		t.Fatal("-sets is empty")
 	}
@@ -96,7 +97,7 @@ func TestLife(t *testing.T) {
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the program at once
 	for _, set := range sets {
-		t.Run(set.name, func(t *testing.T) { openLife(ctx, t, set).run(steps, chosen) })
+		t.Run(set.Name, func(t *testing.T) { openLife(ctx, t, set).run(steps, chosen) })
 		if ctx.Err() != nil {
 			t.Fatal("interrupted; the same command without -fresh resumes")
 		}
@@ -179,7 +180,7 @@ func (l *life) report(steps []step) {
 	l.t.Logf("%s\n%s", path, text)
 	for _, miss := range misses {
 		text += target.Marker + miss + "\n"
-		target.Miss(l.t, "%s: %s", l.set.name, miss)
+		target.Miss(l.t, "%s: %s", l.set.Name, miss)
 	}
 	tc.Must(l.t, os.WriteFile(path, []byte(text), 0o644))
 }

@@ -77,7 +77,7 @@ func (s *stage) hash() {
 
 func (s *stage) usage() {
 	var stdout string
-	root := s.set.volumePrefix[:strings.LastIndexByte(s.set.volumePrefix, '/')+1]
+	root := s.set.VolumePrefix[:strings.LastIndexByte(s.set.VolumePrefix, '/')+1]
 	c := s.clusterMeter().measure(func() { stdout, _ = s.braid("usage", root, "-o", "json") })
 	counted := map[string]int64{}
 	for _, child := range tc.Parse[struct {

@@ -8,7 +8,13 @@ import (
 	"strconv"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"braid/cmd/tests/dataset"
 )
+
+const mib, gib = 1 << 20, 1 << 30
+
+var dataSets = []dataset.Set{dataset.Files, dataset.Objects}
 
 const (
 	// The keys form equal volumes, each under a prefix with one digit.
@@ -23,15 +29,15 @@ const (
 
 // model computes what the store must hold after ageing, so that verification needs no memory.
 type model struct {
-	set  dataSet
+	set  dataset.Set
 	keys int64
 	// deletedVolumes counts from firstDoomed.
 	deletedVolumes int64
 }
 
-func newModel(set dataSet, scale float64) model {
+func newModel(set dataset.Set, scale float64) model {
 	const unit = volumes * blockKeys
-	return model{set: set, keys: int64(math.Ceil(math.Round(float64(set.fullKeys)*scale)/unit)) * unit}
+	return model{set: set, keys: int64(math.Ceil(math.Round(float64(set.FullKeys)*scale)/unit)) * unit}
 }
 
 // interval is a half-open range of key numbers.
@@ -45,16 +51,16 @@ func (m model) volume(v int64) interval {
 	return interval{v * m.keys / volumes, (v + 1) * m.keys / volumes}
 }
 
-func (m model) prefix(volume int64) string { return fmt.Sprint(m.set.volumePrefix, volume, "/") }
+func (m model) prefix(volume int64) string { return fmt.Sprint(m.set.VolumePrefix, volume, "/") }
 
 // loadPrefix sorts between a volume and the next.
 func (m model) loadPrefix(volume int64) string {
-	return fmt.Sprint(m.set.volumePrefix, volume, loadMark)
+	return fmt.Sprint(m.set.VolumePrefix, volume, loadMark)
 }
 
 func (m model) appendKey(b []byte, i int64) []byte {
-	b = strconv.AppendInt(append(b, m.set.volumePrefix...), i*volumes/m.keys, 10)
-	return m.set.appendName(append(b, '/'), i)
+	b = strconv.AppendInt(append(b, m.set.VolumePrefix...), i*volumes/m.keys, 10)
+	return m.set.AppendName(append(b, '/'), i)
 }
 
 func (m model) key(i int64) string { return string(m.appendKey(nil, i)) }
@@ -83,11 +89,11 @@ func (m model) within(start, end []byte) interval {
 }
 
 func (m model) appendOriginal(b []byte, i int64) []byte {
-	return m.set.appendValue(b, i, mix(uint64(2*i)))
+	return m.set.AppendValue(b, i, dataset.Mix(uint64(2*i)))
 }
 
 func (m model) appendRewritten(b []byte, i int64) []byte {
-	return m.set.appendValue(b, i, mix(uint64(2*i+1)))
+	return m.set.AppendValue(b, i, dataset.Mix(uint64(2*i+1)))
 }
 
 // backupRevision is the revision of the generated backup.
@@ -97,13 +103,13 @@ func (m model) backupRevision() int64 { return m.keys + 1 }
 // pods of a deployment, and the blocks in random order.
 func (m model) created(i int64) int64 {
 	const firstRevision = 2
-	turn := int64(mix(^uint64(i/blockKeys)) % uint64(m.keys/blockKeys))
+	turn := int64(dataset.Mix(^uint64(i/blockKeys)) % uint64(m.keys/blockKeys))
 	return firstRevision + turn*blockKeys + i%blockKeys
 }
 
 // changed returns the key of a block that ageing changes, and whether it deletes it.
 func changed(block int64) (i int64, deleted bool) {
-	return block*blockKeys + int64(mix(uint64(block))%blockKeys), block%deleteEvery == 0
+	return block*blockKeys + int64(dataset.Mix(uint64(block))%blockKeys), block%deleteEvery == 0
 }
 
 func (m model) volumeDeleted(i int64) bool {

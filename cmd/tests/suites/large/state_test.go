@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"braid/cmd/tests/dataset"
 	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
@@ -44,7 +45,7 @@ type life struct {
 	nodes map[*member]*proc.Node
 }
 
-func runDir(set dataSet, scale float64) string {
+func runDir(set dataset.Set, scale float64) string {
 	mode := "cluster"
 	if *oneNode {
 		mode = "one-node"
@@ -56,10 +57,10 @@ func runDir(set dataSet, scale float64) string {
 	if *steadyRate > 0 {
 		mode += fmt.Sprint("-rate", *steadyRate)
 	}
-	return filepath.Join(*baseDir, fmt.Sprintf("%s-%.6g-%s", set.name, scale, mode))
+	return filepath.Join(*baseDir, fmt.Sprintf("%s-%.6g-%s", set.Name, scale, mode))
 }
 
-func openLife(ctx context.Context, t *testing.T, set dataSet) *life {
+func openLife(ctx context.Context, t *testing.T, set dataset.Set) *life {
 	l := &life{model: newModel(set, *scale), ctx: ctx, t: t, bin: tc.Braid(t), nodes: map[*member]*proc.Node{}}
 	l.dir = tc.Value(filepath.Abs(runDir(set, *scale)))(t)
 	tc.Must(t, os.MkdirAll(filepath.Dir(l.dir), 0o755))
@@ -148,7 +149,7 @@ func (l *life) checkSpace() error {
 	if *oneNode {
 		copies, nodes = 2, 1
 	}
-	need := int64(copies**scale*float64(l.set.fullDisk)) + nodes*nodeBytes + freeBytes
+	need := int64(copies**scale*float64(l.set.FullDisk)) + nodes*nodeBytes + freeBytes
 	used, err := diskUse(l.dir)
 	if err != nil {
 		return err

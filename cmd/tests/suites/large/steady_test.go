@@ -32,15 +32,10 @@ type steadyLoad struct {
 	stop func()
 
 	mu       sync.Mutex // guards the fields below until stop returns
-	puts     []timedPut
+	puts     int
 	failures []tc.Failure
 	// acknowledged has the highest revision of the puts of each key.
 	acknowledged map[int64]int64
-}
-
-type timedPut struct {
-	due  time.Time
-	took time.Duration
 }
 
 // startSteadyLoad sends each put when it is due, whether or not earlier ones have returned, so that a pause counts in full.
@@ -74,7 +69,6 @@ func (l *steadyLoad) putAndGet(ctx context.Context, due time.Time) {
 	defer cancel()
 	i := l.model.randomRewritten()
 	put, err := l.client.Put(ctx, l.model.key(i), string(l.model.appendRewritten(nil, i)))
-	took := time.Since(due)
 	var get *clientv3.GetResponse
 	if err == nil {
 		get, err = l.client.Get(ctx, l.model.key(i))
@@ -84,7 +78,7 @@ func (l *steadyLoad) putAndGet(ctx context.Context, due time.Time) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.puts = append(l.puts, timedPut{due, took})
+	l.puts++
 	if put != nil {
 		l.acknowledged[i] = max(l.acknowledged[i], put.Header.Revision)
 	}
@@ -112,27 +106,12 @@ func (m model) checkReadBack(i, putRevision int64, kvs []*mvccpb.KeyValue) error
 	return nil
 }
 
-// p99 is that of the puts that were due in a period, or 0 if there were none. The load must have stopped.
-func (l *steadyLoad) p99(from, to time.Time) time.Duration {
-	var took []time.Duration
-	for _, p := range l.puts {
-		if p.due.After(from) && p.due.Before(to) {
-			took = append(took, p.took)
-		}
-	}
-	if len(took) == 0 {
-		return 0
-	}
-	slices.Sort(took)
-	return took[len(took)*99/100]
-}
-
 // verifySteadyLoad stops the load, and reads every key that it has written once more. A kill excuses failed requests,
 // but no wrong result.
 func (s *stage) verifySteadyLoad() {
 	l := s.steady
 	l.stop()
-	s.note("puts of the steady load", float64(len(l.puts)), "requests")
+	s.note("puts of the steady load", float64(l.puts), "requests")
 	s.note("failures of the steady load", float64(len(l.failures)), "requests")
 	unexcused := slices.DeleteFunc(slices.Clone(l.failures), s.load.excused)
 	if len(unexcused) > 0 {

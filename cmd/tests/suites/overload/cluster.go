@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
 	"braid/cmd/tests/cpuquota"
@@ -67,7 +70,7 @@ func (c *cluster) start(ctx context.Context, in input) error {
 	flags := []string{"--quota-backend-bytes=34359738368"} // nothing compacts
 	if c.system.name != etcd {
 		// Braid logs Raft's state changes, from which elections are counted, at the debug level.
-		flags = slices.Concat([]string{"--log-level=debug"}, in.flags, c.braidFlags)
+		flags = slices.Concat([]string{"--log-level=" + cmp.Or(in.logLevel, "debug")}, in.flags, c.braidFlags)
 	}
 	all, err := proc.NewCluster(c.system.bin, c.dir, founders+in.joining, flags...)
 	if err != nil {
@@ -169,6 +172,16 @@ func (c *cluster) dial(n *proc.Node, opts ...grpc.DialOption) (*grpc.ClientConn,
 	defer c.mu.Unlock()
 	c.conns = append(c.conns, conn)
 	return conn, nil
+}
+
+// newClient returns a clientv3 of some nodes, which the caller closes.
+func (c *cluster) newClient(nodes ...*proc.Node) (*clientv3.Client, error) {
+	config, err := c.user.TLS()
+	if err != nil {
+		return nil, err
+	}
+	endpoints := (&proc.Cluster{Nodes: nodes}).Endpoints()
+	return clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: config, Username: c.user.User, Password: c.user.Password, Logger: zap.NewNop()})
 }
 
 // dialEach returns a new connection to each node.

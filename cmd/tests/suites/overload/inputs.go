@@ -21,6 +21,7 @@ type input struct {
 	name, about string
 	small       bool     // nodes have a CPU quota
 	flags       []string // of Braid
+	logLevel    string   // of Braid; by default debug
 	joining     int      // nodes beside the founders
 	braidOnly   bool
 	load        load

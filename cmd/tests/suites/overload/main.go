@@ -42,12 +42,12 @@ func (o options) clients(n int) int { return max(int(float64(n)*o.scale), 1) }
 
 func main() {
 	exitIfFlood()
-	outcomes, err := run()
-	misses, failure := summarize(outcomes)
-	os.Exit(target.Report(os.Stderr, "overload", misses, errors.Join(err, failure)))
+	misses, err := run()
+	os.Exit(target.Report(os.Stderr, "overload", misses, err))
 }
 
-func run() (outcomes []outcome, err error) {
+// run returns the missed speed targets. The error includes the other missed targets.
+func run() (misses []string, err error) {
 	o := defaults()
 	pattern := flag.String("run", "", "run only the inputs that match this regular expression")
 	list := flag.Bool("list", false, "list the selected inputs and exit")
@@ -65,18 +65,30 @@ func run() (outcomes []outcome, err error) {
 	flag.Float64Var(&o.cores, "cpu-quota", o.cores, "cores of a small node")
 	flag.StringVar(&o.cgroup, "cgroup", "", "directory of the cgroup in which to create one child per small node (default: this process's)")
 	flag.BoolVar(&o.production, "production", false, tc.ProductionUsage)
+	operate := flag.Bool("operations", false, "measure what steady clients feel of an operator's commands, in place of the inputs; -run selects operations")
+	var plan lifePlan
+	plan.registerFlags()
 	flag.Parse()
 
+	if *operate && !isSet("cpu-quota") {
+		o.cores = operatedCores
+	}
 	matching, err := regexp.Compile(*pattern)
 	if err != nil {
 		return nil, fmt.Errorf("-run: %w", err)
 	}
 	selected := slices.DeleteFunc(slices.Clone(inputs), func(in input) bool { return !matching.MatchString(in.name) || in.braidOnly && *which == etcd })
+	if *operate {
+		selected = nil
+		if err := plan.choose(matching); err != nil {
+			return nil, err
+		}
+	}
 	write := formats[*format]
 	switch {
 	case flag.NArg() > 0:
 		return nil, fmt.Errorf("unexpected argument %q; select inputs with -run", flag.Arg(0))
-	case len(selected) == 0:
+	case len(selected) == 0 && !*operate:
 		return nil, fmt.Errorf("no input for -system %s matches %q; -list shows them", *which, *pattern)
 	case write == nil:
 		return nil, fmt.Errorf("-format must be text, markdown or json, not %q", *format)
@@ -88,13 +100,18 @@ func run() (outcomes []outcome, err error) {
 		return nil, errors.New("-rounds must be at least 1")
 	case *release != "" && *which == etcd:
 		return nil, errors.New("-release needs -system braid or both")
+	case *operate && (*rounds > 1 || *format != "text"):
+		return nil, errors.New("-operations has one round, and prints a Markdown table; -keep saves its JSON")
 	case *list:
+		for _, op := range plan.operations {
+			fmt.Printf("%-13s %s\n", op.name, op.about)
+		}
 		for _, in := range selected {
 			fmt.Printf("%-13s %s\n", in.name, in.about)
 		}
 		return nil, nil
 	}
-	if slices.ContainsFunc(selected, func(in input) bool { return in.small }) {
+	if *operate || slices.ContainsFunc(selected, func(in input) bool { return in.small }) {
 		if _, err := o.quotas(); err != nil {
 			return nil, fmt.Errorf("%w; -run '^[CDE]' selects the inputs that need none", err)
 		}
@@ -130,8 +147,19 @@ func run() (outcomes []outcome, err error) {
 	o.note = func(format string, args ...any) {
 		fmt.Fprintf(os.Stderr, "[%3.0f s] %s\n", time.Since(began).Seconds(), fmt.Sprintf(format, args...))
 	}
-	outcomes = runAll(ctx, selected, systems, *rounds, o, dir)
-	return outcomes, errors.Join(ctx.Err(), write(os.Stdout, outcomes), saveResults(dir, outcomes))
+	if *operate {
+		impacts, err := plan.measure(ctx, systems, o, dir)
+		misses, failure := judgeImpacts(impacts)
+		return misses, errors.Join(err, failure, writeImpacts(os.Stdout, impacts), saveResults(dir, impacts))
+	}
+	outcomes := runAll(ctx, selected, systems, *rounds, o, dir)
+	misses, failure := summarize(outcomes)
+	return misses, errors.Join(ctx.Err(), failure, write(os.Stdout, outcomes), saveResults(dir, outcomes))
+}
+
+func isSet(name string) (set bool) {
+	flag.Visit(func(f *flag.Flag) { set = set || f.Name == name })
+	return set
 }
 
 // runAll runs one cluster at a time. If ctx ends, it returns the finished rounds.
@@ -187,10 +215,10 @@ func findSystems(which string) (systems []system, err error) {
 	return systems, nil
 }
 
-func saveResults(dir string, outcomes []outcome) error {
+func saveResults[T outcome | impact](dir string, results []T) error {
 	f, err := os.Create(filepath.Join(dir, "results.json"))
 	if err != nil {
 		return err
 	}
-	return errors.Join(writeJSON(f, outcomes), f.Close())
+	return errors.Join(writeJSON(f, results), f.Close())
 }

@@ -18,7 +18,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
@@ -80,15 +79,12 @@ type lease struct {
 func (c *cluster) monitored(ctx context.Context, r *result, load func(*monitor) error) error {
 	m := &monitor{cluster: c}
 	leaseCtx, stopLeases := context.WithCancel(ctx)
-	defer func() {
-		stopLeases()
-		m.renewing.Wait()
-		for _, client := range m.clients {
-			_ = client.Close() // reports only its own cancellation
+	defer m.close()
+	defer stopLeases()
+	for _, n := range c.nodes {
+		if err := m.holdLeases(leaseCtx, n); err != nil {
+			return err
 		}
-	}()
-	if err := m.holdLeases(leaseCtx); err != nil {
-		return err
 	}
 	stopProbes := m.startProbes(ctx)
 	err := load(m)
@@ -106,46 +102,48 @@ func (c *cluster) monitored(ctx context.Context, r *result, load func(*monitor) 
 	return err
 }
 
-func (m *monitor) holdLeases(ctx context.Context) error {
+// close waits for the renewals, whose context must have ended.
+func (m *monitor) close() {
+	m.renewing.Wait()
+	for _, client := range m.clients {
+		_ = client.Close() // reports only its own cancellation
+	}
+}
+
+// holdLeases adds a client of some nodes, which renews its leases until ctx ends.
+func (m *monitor) holdLeases(ctx context.Context, nodes ...*proc.Node) error {
 	grantCtx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	as := m.cluster.user
-	config, err := as.TLS()
+	client, err := m.cluster.newClient(nodes...)
 	if err != nil {
 		return err
 	}
-	for _, n := range m.cluster.nodes {
-		client, err := clientv3.New(clientv3.Config{Endpoints: []string{n.Endpoint()}, TLS: config, Username: as.User, Password: as.Password, Logger: zap.NewNop()})
+	m.clients = append(m.clients, client)
+	for range leasesPerNode {
+		granted, err := client.Grant(grantCtx, leaseTTLSeconds)
+		if err != nil {
+			return fmt.Errorf("failed to grant a lease: %w", err)
+		}
+		renewals, err := client.KeepAlive(ctx, granted.ID)
 		if err != nil {
 			return err
 		}
-		m.clients = append(m.clients, client)
-		for range leasesPerNode {
-			granted, err := client.Grant(grantCtx, leaseTTLSeconds)
-			if err != nil {
-				return fmt.Errorf("failed to grant a lease: %w", err)
+		l := &lease{key: string(key(leasePrefix, len(m.leases)))}
+		m.leases = append(m.leases, l)
+		m.renewing.Go(func() {
+			last := time.Now()
+			for range renewals {
+				l.gap.Store(max(l.gap.Load(), int64(time.Since(last))))
+				last = time.Now()
 			}
-			renewals, err := client.KeepAlive(ctx, granted.ID)
-			if err != nil {
-				return err
+			if ctx.Err() == nil {
+				l.gap.Store(max(l.gap.Load(), int64(time.Since(last))))
+				m.cluster.note("the client of %s gave up lease %x, last renewed at %s", nodes[0].Name, granted.ID, last.Format(time.StampMilli))
 			}
-			l := &lease{key: string(key(leasePrefix, len(m.leases)))}
-			m.leases = append(m.leases, l)
-			m.renewing.Go(func() {
-				last := time.Now()
-				for range renewals {
-					l.gap.Store(max(l.gap.Load(), int64(time.Since(last))))
-					last = time.Now()
-				}
-				if ctx.Err() == nil {
-					l.gap.Store(max(l.gap.Load(), int64(time.Since(last))))
-					m.cluster.note("the client of %s gave up lease %x, last renewed at %s", n.Name, granted.ID, last.Format(time.StampMilli))
-				}
-				l.abandoned.Store(true)
-			})
-			if _, err := client.Put(grantCtx, l.key, "", clientv3.WithLease(granted.ID)); err != nil {
-				return fmt.Errorf("failed to attach a key to a lease: %w", err)
-			}
+			l.abandoned.Store(true)
+		})
+		if _, err := client.Put(grantCtx, l.key, "", clientv3.WithLease(granted.ID)); err != nil {
+			return fmt.Errorf("failed to attach a key to a lease: %w", err)
 		}
 	}
 	return nil

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"braid/cmd/tests/etcdbin"
@@ -74,14 +73,13 @@ func firstError(rounds []*result) string {
 }
 
 // median also returns a text that lists every round's value after it.
-func median(rounds []*result, format string, value func(*result) float64) (middle float64, text string) {
+func median(rounds []*result, format string, value func(*result) float64) (_ float64, text string) {
 	var values []float64
 	var texts []string
 	for _, r := range rounds {
 		values = append(values, value(r))
 		texts = append(texts, fmt.Sprintf(format, value(r)))
 	}
-	slices.Sort(values)
-	middle = (values[(len(values)-1)/2] + values[len(values)/2]) / 2
-	return middle, fmt.Sprintf(format+" (%s)", middle, strings.Join(texts, ", "))
+	m := middle(values)
+	return m, fmt.Sprintf(format+" (%s)", m, strings.Join(texts, ", "))
 }

@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 )
 
-var formats = map[string]func(io.Writer, []outcome) error{"text": writeText, "markdown": writeMarkdown, "json": writeJSON}
+var formats = map[string]func(io.Writer, []outcome) error{"text": writeText, "markdown": writeMarkdown, "json": writeJSON[outcome]}
 
 func (r row) verdict() string {
 	switch {
@@ -63,11 +63,11 @@ func writeMarkdown(out io.Writer, outcomes []outcome) error {
 	return err
 }
 
-func writeJSON(out io.Writer, outcomes []outcome) error {
+func writeJSON[T outcome | impact](out io.Writer, results []T) error {
 	enc := json.NewEncoder(out)
 	enc.SetIndent("", "  ")
 	enc.SetEscapeHTML(false)
-	return enc.Encode(outcomes)
+	return enc.Encode(results)
 }
 
 // summarize describes the missed speed targets. The error names the other missed targets, and the inputs that could

@@ -1,4 +1,5 @@
-package large
+// Package dataset generates the keys and values of realistic stores from their numbers.
+package dataset
 
 import (
 	"encoding/binary"
@@ -7,28 +8,30 @@ import (
 	"strconv"
 )
 
-const mib, gib = 1 << 20, 1 << 30
+const gib = 1 << 30
 
-// dataSet generates keys and values from their numbers.
-type dataSet struct {
-	name string
-	// fullKeys is the number of keys at scale 1, and fullDisk about the disk space of one copy of them.
-	fullKeys, fullDisk int64
-	// volumePrefix is followed by a volume's digit.
-	volumePrefix string
-	// appendName appends the rest of key i. Names ascend with i.
-	appendName func(b []byte, i int64) []byte
-	// appendValue appends a value of key i. All that varies between its versions comes from the seed.
-	appendValue func(b []byte, i int64, seed uint64) []byte
+// Set is one kind of data.
+type Set struct {
+	Name string
+	// FullKeys is the number of keys of a large store, and FullDisk about the disk space of one copy of them.
+	FullKeys, FullDisk int64
+	// VolumePrefix is followed by a volume's digit.
+	VolumePrefix string
+	// AppendName appends the rest of key i. Names ascend with i.
+	AppendName func(b []byte, i int64) []byte
+	// AppendValue appends a value of key i. All that varies between its versions comes from the seed.
+	AppendValue func(b []byte, i int64, seed uint64) []byte
 }
 
-var dataSets = []dataSet{
-	{"files", 100_000_000, 8 * gib, "/fs/volume-", appendFileName, appendInode},
-	{"objects", 80 * gib / podBytes, 12 * gib, "/registry/pods/team-", appendPodName, appendPod},
-}
+var (
+	// Files are the paths and attributes of a file system: small keys with small values.
+	Files = Set{"files", 100_000_000, 8 * gib, "/fs/volume-", appendFileName, appendInode}
+	// Objects are Kubernetes' pods, which compress well.
+	Objects = Set{"objects", 80 * gib / PodBytes, 12 * gib, "/registry/pods/team-", appendPodName, appendPod}
+)
 
-// mix is the output function of SplitMix64.
-func mix(x uint64) uint64 {
+// Mix is the output function of SplitMix64.
+func Mix(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
@@ -49,7 +52,7 @@ func appendPadded(b []byte, n int64, width int) []byte {
 func appendHex(b []byte, seed uint64, bytes int) []byte {
 	var buf [8]byte
 	for ; bytes > 0; bytes -= len(buf) {
-		seed = mix(seed)
+		seed = Mix(seed)
 		binary.LittleEndian.PutUint64(buf[:], seed)
 		b = hex.AppendEncode(b, buf[:min(bytes, len(buf))])
 	}
@@ -68,10 +71,10 @@ func appendFileName(b []byte, i int64) []byte {
 // appendInode appends a file's attributes. The files of a directory have one owner and similar times.
 func appendInode(b []byte, i int64, seed uint64) []byte {
 	const regularFile, firstUser, firstSecond = 0o100644, 1000, 1_700_000_000
-	directory := mix(uint64(i / filesPerDirectory))
+	directory := Mix(uint64(i / filesPerDirectory))
 	owner := firstUser + directory%50
 	created := firstSecond + directory%(1<<24)
-	size := mix(seed) % (1 << 24)
+	size := Mix(seed) % (1 << 24)
 	modified := created + seed%256
 	for _, field := range [...]uint64{uint64(i), regularFile, owner, owner, 1, size, created, modified, modified} {
 		b = binary.LittleEndian.AppendUint64(b, field)
@@ -81,8 +84,8 @@ func appendInode(b []byte, i int64, seed uint64) []byte {
 
 const (
 	podsPerDeployment = 50
-	// podBytes is the mean size of a pod with its key, rounded down.
-	podBytes = 4096
+	// PodBytes is the mean size of a pod with its key, rounded down.
+	PodBytes = 4096
 )
 
 func appendPodName(b []byte, i int64) []byte {
@@ -107,7 +110,7 @@ var podContainer = func() []byte {
 
 // appendPod appends a pod in JSON, with two to five containers.
 func appendPod(b []byte, i int64, seed uint64) []byte {
-	deployment := mix(uint64(i / podsPerDeployment))
+	deployment := Mix(uint64(i / podsPerDeployment))
 	b = appendPodName(append(b, `{"kind":"Pod","apiVersion":"v1","metadata":{"name":"`...), i)
 	b = appendHex(append(b, `","uid":"`...), uint64(i), 16)
 	b = appendHex(append(b, `","labels":{"pod-template-hash":"`...), deployment, 5)
