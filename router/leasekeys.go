@@ -28,8 +28,9 @@ type KeySet interface {
 type LeaseKeySearch struct {
 	Leases []int64
 	Within KeySet
-	// Serializable spares the read point. The search then covers the node's watermark, all that the node has
-	// acknowledged, and MinRevision.
+	// Serializable spares the read point. The search then covers MinRevision, the keys that were attached through this
+	// router, and whatever else the replicas have applied. It does not wait for other writes, since replicas can lag by
+	// seconds on an overloaded cluster, and a renewal that waits for them loses its lease.
 	Serializable bool
 	MinRevision  mvcc.Revision
 	// Found is called for each key. An error ends the search.
@@ -51,8 +52,7 @@ type leaseReads struct {
 	records coalesce.Group[regionEpoch, leaseAtCut, txn.LeaseRecords]
 	keys    coalesce.Group[regionEpoch, leaseAtCut, leaseKeys]
 	lists   coalesce.Group[struct{}, point, []regionpb.Lease] // of all regions
-	// cut is a read point that was taken after the directory had this version.
-	version, cut told
+	horizon searchHorizon
 }
 
 // leaseAtCut asks about a lease, of a replica that is resolved through the cut.
@@ -95,28 +95,12 @@ func (s *leaseSearch) run(ctx context.Context) error {
 	return nil
 }
 
-// chooseCut returns a cut that includes every split in s.regions. Before a split, a record does not name the half that
-// its region loses (L1). So the first search after a change of the directory takes a read point.
 func (s *leaseSearch) chooseCut(ctx context.Context) (pdpb.Cut, error) {
-	oracle, shared := s.r.oracle, &s.r.leaseReads
-	version := int64(oracle.RegionsVersion())
-	if !s.Serializable || version > shared.version.rev.Load() {
-		p, err := s.r.readPoint(ctx)
-		if err != nil {
-			return 0, err
-		}
-		shared.cut.raise(int64(p.cut))
-		shared.version.raise(version)
-		return p.cut, nil
+	if s.Serializable {
+		return s.r.leaseReads.horizon.cut(ctx, s.r, s.Leases, s.MinRevision)
 	}
-	mark := oracle.Mark()
-	if least := max(s.MinRevision, s.r.Told()); mark.Rev < least {
-		if err := oracle.WaitRevision(ctx, least); err != nil {
-			return 0, err
-		}
-		mark = oracle.Mark()
-	}
-	return max(mark.Cut, pdpb.Cut(shared.cut.rev.Load())), nil
+	p, err := s.r.readPoint(ctx)
+	return p.cut, err
 }
 
 // locate returns the regions in which leases may have keys.

@@ -31,6 +31,7 @@ func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.Txn
 			continue
 		case nil:
 			r.told.raise(resp.Header.GetRevision())
+			r.leaseReads.horizon.noteWrite(w.Txn, resp.Header.GetRevision())
 		}
 		return resp, err
 	}
