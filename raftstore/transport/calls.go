@@ -241,28 +241,42 @@ func (q *callQueue) failIfSuspended() {
 	}
 }
 
-// setSilent says whether the peer has fallen silent on connections that still stand, as behind a cut
-// cable or in a process that hangs. Nobody should wait for what may never come: what is open fails,
-// and new calls are refused until the peer is heard again.
+// setSilent says whether the peer has fallen silent on connections that still stand, as behind a cut cable or in a process
+// that hangs. Calls that have not been sent fail, and new ones are refused until the peer is heard again.
 func (q *callQueue) setSilent(silent bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.silent = silent
 	if silent {
+		q.failUnsent()
+	}
+}
+
+// giveUp fails the calls that were sent to a silent peer. Their outcomes stay unknown.
+func (q *callQueue) giveUp() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.silent {
 		q.failAll()
 	}
 }
 
 // failAll ends everything that is in the queue; under the lock.
 func (q *callQueue) failAll() {
+	q.failUnsent()
 	for _, c := range q.open {
-		err := ErrUnavailable
-		if c.sent {
-			err = ErrLost
-		}
-		q.finish(c, nil, &CallError{Sent: c.sent, Err: err})
+		q.finish(c, nil, &CallError{Sent: true, Err: ErrLost})
 	}
-	q.queued, q.cancels, q.bytes = nil, nil, 0
+	q.cancels = nil
+}
+
+func (q *callQueue) failUnsent() {
+	for _, c := range q.open {
+		if !c.sent {
+			q.finish(c, nil, &CallError{Err: ErrUnavailable})
+		}
+	}
+	q.queued, q.bytes = nil, 0
 	q.linger.release()
 }
 

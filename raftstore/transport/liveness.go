@@ -117,10 +117,15 @@ func (p *peer) suspect() {
 	}
 }
 
+// starvedTimeouts is for how many timeouts the calls that were sent to a store await their responses, if a lack of CPU can
+// explain its silence.
+const starvedTimeouts = 4
+
 // look is called at regular intervals. It says, once, that the peer is down, and ends the calls to it.
 // A working detour is evidence that the peer runs, so streams get as long again to move there.
 func (p *peer) look(detour bool) (down bool) {
 	patience := p.t.routes.patience(p.id)
+	starved := p.t.routes.eitherBusy(p.id) && p.links.anyOpen()
 	p.life.Lock()
 	defer p.life.Unlock()
 	p.life.silence++
@@ -131,10 +136,13 @@ func (p *peer) look(detour bool) (down bool) {
 	if detour {
 		looks = 2*looks + patience
 	}
-	if !p.missed(looks) || !p.alive.CompareAndSwap(true, false) {
-		return false
+	down = p.missed(looks) && p.alive.CompareAndSwap(true, false)
+	if down {
+		p.life.since = time.Now()
+		p.calls.setSilent(true)
 	}
-	p.life.since = time.Now()
-	p.calls.setSilent(true)
-	return true
+	if !starved || p.missed(starvedTimeouts*p.t.looksMax) {
+		p.calls.giveUp()
+	}
+	return down
 }
