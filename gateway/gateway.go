@@ -31,6 +31,7 @@ import (
 
 	"braid/gateway/auth"
 	"braid/gateway/internal/denied"
+	"braid/internal/background"
 	"braid/internal/export"
 	"braid/pd/pdpb"
 	"braid/router"
@@ -166,6 +167,8 @@ type Config struct {
 	// temporary directory by default. SnapshotSpace says how many bytes they may take there; nil: enough.
 	SnapshotDir   func() string
 	SnapshotSpace func() (uint64, error)
+	// Background, if set, paces the making of snapshots.
+	Background *background.Budget
 	// RegionReplicas, if set, returns the number of replicas per region, which snapshots record.
 	RegionReplicas func() int
 	// LiveBytes measures the whole cluster without its history, so that a snapshot that cannot fit writes nothing. Optional.

@@ -99,6 +99,7 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 			log.Warn("failed to remove a database snapshot", zap.Error(cerr))
 		}
 	}()
+	file.Job = cfg.Background.Begin("snapshot")
 	log.Info("creating a database snapshot")
 	var meta dbfile.Meta
 	if !local {
@@ -220,7 +221,7 @@ func (m *maintenanceServer) exportCurrent(ctx context.Context, file *dbfile.Writ
 		}
 		return err
 	}
-	if err := cfg.KV.Export(ctx, file, router.ExportOptions{PageTimeout: snapshotStepTimeout, Begin: begin}); err != nil {
+	if err := cfg.KV.Export(ctx, file, router.ExportOptions{PageTimeout: snapshotStepTimeout, Begin: begin, Job: file.Job}); err != nil {
 		return meta, err
 	}
 	mctx, cancel := context.WithTimeout(ctx, snapshotStepTimeout)

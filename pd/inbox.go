@@ -75,9 +75,17 @@ func (r *Replica) ReadPoint(done func(pdpb.ReadPoint, error)) {
 		return
 	}
 	r.in.nReads++
+	r.in.readsTotal++
 	r.in.reads = append(r.in.reads, done)
 	r.in.mu.Unlock()
 	r.cfg.Wake()
+}
+
+// ReadPoints returns how many read points this replica has been asked for.
+func (r *Replica) ReadPoints() int64 {
+	r.in.mu.Lock()
+	defer r.in.mu.Unlock()
+	return r.in.readsTotal
 }
 
 func (r *Replica) answerRead(done readReply, p pdpb.ReadPoint, err error) {

@@ -92,17 +92,18 @@ type Status struct {
 
 // inbox is what other goroutines handed in; guarded by mu.
 type inbox struct {
-	mu      sync.Mutex
-	reports []pdpb.Report
-	reads   []readReply
-	events  []request
-	streams []streamRequest
-	pull    bool
-	tick    bool
-	hasten  bool
-	stopped bool
-	nReads  int // in the inbox and beyond: unanswered
-	nEvents int
+	mu         sync.Mutex
+	reports    []pdpb.Report
+	reads      []readReply
+	events     []request
+	streams    []streamRequest
+	pull       bool
+	tick       bool
+	hasten     bool
+	stopped    bool
+	nReads     int // in the inbox and beyond: unanswered
+	nEvents    int
+	readsTotal int64
 }
 
 type streamRequest struct {

@@ -32,12 +32,12 @@ func TestSnapshotLimits(t *testing.T) {
 		for r, want := range map[*replica]time.Duration{region: 2 * time.Second, pd: 0} {
 			var got bytes.Buffer
 			began := time.Now()
-			if _, err := r.throttle(&got, s.outRate, nil).Write(data); err != nil || got.Len() != len(data) || time.Since(began) != want {
+			if _, err := r.throttle(&got, s.outRate).Write(data); err != nil || got.Len() != len(data) || time.Since(began) != want {
 				t.Errorf("wrote %d bytes in %v: %v; want %d in %v", got.Len(), time.Since(began), err, len(data), want)
 			}
 		}
 		cancel()
-		if _, err := pd.throttle(new(bytes.Buffer), s.outRate, nil).Write(data); err == nil {
+		if _, err := pd.throttle(new(bytes.Buffer), s.outRate).Write(data); err == nil {
 			t.Error("a removed replica continues its snapshot")
 		}
 	})

@@ -62,8 +62,6 @@ type StoreConfig struct {
 	SnapshotsOut, SnapshotsIn int
 	// SnapshotRate (unlimited) bounds the bytes per second of all outgoing snapshots, and of all incoming ones.
 	SnapshotRate int64
-	// SnapshotPacer (none) lowers a SnapshotRate that the disk cannot sustain.
-	SnapshotPacer *SnapshotPacer
 	// RetainedBytes (128 MiB) bounds the entries that all groups keep for followers that are briefly away.
 	RetainedBytes uint64
 	// OnFatal is called once, when a machine or raft found that this replica cannot go on. The
@@ -106,6 +104,7 @@ type Store struct {
 	}
 
 	outRate, inRate *rate.Limiter
+	copies          copyList
 
 	out struct {
 		sync.Mutex

@@ -10,7 +10,6 @@ import (
 
 const (
 	snapshotBurstBytes = 256 << 10
-	pacedRateMin       = 1 << 20
 	// snapshotSlotWait is how long an incoming snapshot waits for a slot. A sender that was refused at once would
 	// spend its bandwidth on a new attempt at every heartbeat.
 	snapshotSlotWait = time.Second
@@ -25,25 +24,24 @@ func newSnapshotLimiter(bytesPerSecond int64) *rate.Limiter {
 
 // throttle limits the rate of a snapshot (K3), and fails it when the replica is removed. pd's are not limited:
 // all regions depend on that group.
-func (r *replica) throttle(w io.Writer, limit *rate.Limiter, pacer *SnapshotPacer) io.Writer {
+func (r *replica) throttle(w io.Writer, limit *rate.Limiter) io.Writer {
 	if r.urgent {
 		limit = newSnapshotLimiter(0)
 	}
-	return throttledWriter{r.ctx, w, limit, pacer}
+	return throttledWriter{r.ctx, w, limit}
 }
 
 type throttledWriter struct {
 	ctx   context.Context
 	w     io.Writer
 	limit *rate.Limiter
-	pacer *SnapshotPacer
 }
 
 func (t throttledWriter) Write(b []byte) (written int, err error) {
 	for written < len(b) && err == nil {
-		share := min(max(t.pacer.share(time.Now()), pacedRateMin/float64(t.limit.Limit())), 1)
-		n := min(len(b)-written, int(share*snapshotBurstBytes))
-		if err = t.limit.WaitN(t.ctx, int(float64(n)/share)); err == nil {
+		n := min(len(b)-written, snapshotBurstBytes)
+		err = t.limit.WaitN(t.ctx, n)
+		if err == nil {
 			n, err = t.w.Write(b[written:][:n])
 			written += n
 		}

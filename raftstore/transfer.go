@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
@@ -29,7 +28,7 @@ const copyPatienceTicks = 3
 
 // acquireSnapshot is called by the group's owner.
 func (s *Store) acquireSnapshot(g *Group) bool {
-	lacksQuorum := g.state != raft.StateLeader || g.voterStandingsAtLeader().WaitsForCopy()
+	lacksQuorum := waitsForCopy(g)
 	s.out.Lock()
 	_, waits := s.out.waiting[g.cfg.ID]
 	s.out.Unlock()
@@ -52,7 +51,9 @@ func (s *Store) releaseSnapshot() {
 // slots that the groups acquired.
 func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 	to := raftid.ReplicaID(snap.Message.GetTo())
+	ended := s.copies.add(Copy{r.id, to, waitsForCopy(r.group)})
 	finish := func(err error) {
+		ended()
 		if cerr := snap.Source.Close(); err == nil {
 			err = cerr
 		}
@@ -80,7 +81,7 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 	header := raftwire.AppendMessage([]byte{compressedTag, raftwire.Version}, snap.Message)
 	if !s.task(func() {
 		finish(s.cfg.Transport.SendSnapshot(r.ctx, store, r.id, header, func(w io.Writer) error {
-			return snap.Source.WriteTo(r.ctx, r.throttle(w, s.outRate, s.cfg.SnapshotPacer))
+			return snap.Source.WriteTo(r.ctx, r.throttle(w, s.outRate))
 		}))
 	}) {
 		finish(ErrClosed)
@@ -115,6 +116,7 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 		r.deliver(from, ProbeOf(m), 0, true)
 		return errUnwanted
 	}
+	defer s.copies.add(Copy{Group: group, To: r.status().Replica})()
 	release, err := s.admitSnapshot(r)
 	if err != nil {
 		return err
@@ -128,7 +130,7 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 		r.endStaging()
 		return err
 	}
-	in = io.TeeReader(in, r.throttle(io.Discard, s.inRate, s.cfg.SnapshotPacer))
+	in = io.TeeReader(in, r.throttle(io.Discard, s.inRate))
 	if compressed {
 		in = decompress(in)
 	}
@@ -159,7 +161,9 @@ func (s *Store) installSnapshot(r *replica, st *Staged) {
 	r.mail.installing = true
 	r.mail.Unlock()
 	ok := s.task(func() {
+		ended := s.copies.addInstall(r)
 		err := st.Sink.Install()
+		ended()
 		if err == nil {
 			s.stats.snapshotsInstalled.Add(1)
 		}

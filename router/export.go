@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"braid/internal/background"
 	"braid/internal/export"
 	"braid/mvcc"
 	"braid/region/regionpb"
@@ -24,11 +25,16 @@ type ExportOptions struct {
 	Begin export.Begin
 	// EndPage, if set, is called after each page of keys, before the export waits for the next.
 	EndPage func() error
+	// Job, if set, paces the pages.
+	Job *background.Job
 }
 
 // endedLeaseSeconds remain of a lease that ended before its record could be read. Its keys expire right after a
 // restore, as they did right after the export's revision.
 const endedLeaseSeconds = 2
+
+// heldPageBytes take a node a millisecond or two. Larger pages save round trips, but would each delay its clients.
+const heldPageBytes = 256 << 10
 
 // exporter is a router with the settings of one export.
 type exporter struct {
@@ -88,7 +94,7 @@ func (r exporter) export(ctx context.Context, to export.Receiver) error {
 	}
 	var v mvcc.Version
 	for s := r.reader.scan(p.view(p.rev), selection{}, mvcc.Span{}); !s.done; {
-		page, err := r.exportPage(ctx, s)
+		page, err := r.pacedPage(ctx, s)
 		if err != nil {
 			return err
 		}
@@ -122,6 +128,22 @@ func (r exporter) exportPoint(ctx context.Context) (point, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.PageTimeout)
 	defer cancel()
 	return r.readPoint(ctx)
+}
+
+// pacedPage pays for the handling of the previous page, and then for this one, which another store may read.
+func (r exporter) pacedPage(ctx context.Context, s *scan) ([]*mvccpb.KeyValue, error) {
+	if err := r.Job.Pause(ctx); err != nil {
+		return nil, err
+	}
+	s.pageBytes = 0
+	if r.Job.HeldBack() != "" {
+		s.pageBytes = min(heldPageBytes, r.opts.PageBytes)
+	}
+	page, err := r.exportPage(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	return page, r.Job.PauseRemote(ctx)
 }
 
 // exportPage is one reply of a scan. It waits out overload.

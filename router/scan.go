@@ -60,6 +60,8 @@ type scan struct {
 	anyCount bool
 
 	ahead prefetch
+	// pageBytes, unless zero, replaces the size of a reply.
+	pageBytes int64
 	// sharesGets lets the read of a single key be part of a batch.
 	sharesGets bool
 
@@ -101,7 +103,7 @@ func (s *scan) step(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error
 	}
 	resp := s.prefetched(ctx, clip, limit)
 	if resp == nil {
-		req := s.sel.request(d, s.v, clip, limit, s.r.opts.PageBytes)
+		req := s.sel.request(d, s.v, clip, limit, cmp.Or(s.pageBytes, s.r.opts.PageBytes))
 		req.WantCount = wantCount
 		var err error
 		if resp, err = s.read(ctx, d, req); err != nil {

@@ -88,7 +88,7 @@ authenticating. A failed or cancelled backup is removed; a killed one keeps a fi
 			}
 			began := time.Now()
 			var finish func()
-			o.Progress, finish = showProgress(cmd.ErrOrStderr(), doing)
+			o.Progress, o.HeldBack, finish = showPacedProgress(cmd.ErrOrStderr(), doing)
 			m, err := run(ctx, dest, o)
 			finish()
 			if err != nil {

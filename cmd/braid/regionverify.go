@@ -57,14 +57,14 @@ var errVerifyInterrupted = errors.New("interrupted")
 
 // verifyRegions tries the endpoints again for as long as the report grows, because a repair may restart the node.
 func verifyRegions(cmd *cobra.Command, f *clientFlags, report *verifyclient.Report, keep string) error {
-	progress, finish := showProgress(cmd.ErrOrStderr(), "comparing")
+	progress, heldBack, finish := showPacedProgress(cmd.ErrOrStderr(), "comparing")
 	defer finish()
 	for {
 		before, interrupted := len(report.Regions), false
 		err := f.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error {
 			ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			err := report.Continue(ctx, conn, verifyclient.Options{Keep: keep, Silence: f.timeout, Progress: progress})
+			err := report.Continue(ctx, conn, verifyclient.Options{Keep: keep, Silence: f.timeout, Progress: progress, HeldBack: heldBack})
 			interrupted = err != nil && ctx.Err() != nil
 			return err
 		})

@@ -28,9 +28,9 @@ func usageCommand() *cobra.Command {
 				return usage(err)
 			}
 			var v *usageview.View
-			progress, finish := showProgress(cmd.ErrOrStderr(), "scanning")
+			progress, heldBack, finish := showPacedProgress(cmd.ErrOrStderr(), "scanning")
 			err = f.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				v, err = usageview.Fetch(ctx, conn, q, f.timeout, progress)
+				v, err = usageview.Fetch(ctx, conn, q, f.timeout, progress, heldBack)
 				return err
 			})
 			if finish(); err != nil {

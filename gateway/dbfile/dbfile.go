@@ -28,6 +28,7 @@ import (
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/internal/background"
 	"braid/internal/extsort"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -40,8 +41,8 @@ var ErrNoSpace = errors.New("the rest of the free space is reserved")
 const (
 	// reserveBytes must stay free on the disk: a node whose log finds no room stops.
 	reserveBytes = 256 << 20
-	// batchBytesMax bounds a transaction of bbolt, which is in memory until it ends.
-	batchBytesMax = 8 << 20
+	// batchBytesMax bounds a transaction of bbolt, which is in memory until it ends, and cannot pause while it commits.
+	batchBytesMax = 1 << 20
 	// fillPercent is etcd's for buckets that grow at their end.
 	fillPercent = 0.9
 	// sortFanIn lets 16 GiB of keys be sorted without rewriting them on a disk that serves clients.
@@ -74,6 +75,8 @@ type Meta struct {
 type Writer struct {
 	// Progress, if set, is told how many of the keys Finish has written.
 	Progress func(done, total int64)
+	// Job, if set, paces Finish and WriteTo.
+	Job *background.Job
 
 	ctx  context.Context
 	dir  string
@@ -111,7 +114,7 @@ func New(ctx context.Context, dir string, free func() (uint64, error)) (*Writer,
 		free = func() (uint64, error) { return 2 * reserveBytes, nil }
 	}
 	w := &Writer{ctx: ctx, dir: own, free: free}
-	w.changes = extsort.Sorter{Dir: own, FanIn: sortFanIn, CheckRoom: w.room}
+	w.changes = extsort.Sorter{Dir: own, FanIn: sortFanIn, CheckRoom: w.room, Pause: func() error { return w.Job.Pause(ctx) }}
 	return w, nil
 }
 
@@ -328,7 +331,7 @@ func (w *Writer) writeKeys() error {
 		if kind == kindDeletion {
 			key = append(key, 't')
 		}
-		if err := b.put(key, bytes.Clone(r.Value)); err != nil {
+		if err := errors.Join(b.put(key, bytes.Clone(r.Value)), w.Job.Pause(w.ctx)); err != nil {
 			return errors.Join(err, b.abort())
 		}
 	}
@@ -398,7 +401,19 @@ func (b *batch) abort() error {
 func (w *Writer) Size() int64 { return w.tx.Size() }
 
 // WriteTo writes the finished file.
-func (w *Writer) WriteTo(out io.Writer) (int64, error) { return w.tx.WriteTo(out) }
+func (w *Writer) WriteTo(out io.Writer) (int64, error) { return w.tx.WriteTo(pacedWriter{out, w}) }
+
+type pacedWriter struct {
+	out  io.Writer
+	file *Writer
+}
+
+func (p pacedWriter) Write(b []byte) (int, error) {
+	if err := p.file.Job.Pause(p.file.ctx); err != nil {
+		return 0, err
+	}
+	return p.out.Write(b)
+}
 
 // Close removes everything.
 func (w *Writer) Close() error {

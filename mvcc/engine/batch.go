@@ -234,8 +234,8 @@ func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
 		return fmt.Errorf("engine: commit: %w", err)
 	}
 	e.count(delta)
+	e.backlog.duringFlush.Add(n)
 	e.wrote(n)
-	e.pacer.committed(n, maxMod != 0)
 	return nil
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // digestChunkBytes is how much a digest reads between two calls of its pace function.
-const digestChunkBytes = 1 << 20
+const digestChunkBytes = 32 << 10
 
 // Digest identifies the contents of a span. Stores compare digests, so their definition is part of the cluster version.
 type Digest struct {

@@ -29,6 +29,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
+	"braid/internal/background"
 	"braid/mvcc"
 	"braid/mvcc/engine/internal/summary"
 	"braid/mvcc/storedcount"
@@ -71,9 +72,10 @@ type Options struct {
 	Space Space
 	// TableBytesMax limits the size of tables. An LSM compaction needs free space for about ten. Default none.
 	TableBytesMax int64
-	// MayPace lets flushes and LSM compactions be spread over time while versions are being written.
-	// It must not block. Default never.
-	MayPace func() bool
+	// Budget paces flushes, LSM compactions, exports and imports. Default none.
+	Budget *background.Budget
+	// LogIsShort reports whether the log's disk is short of space, which only a flush can free. It must not block.
+	LogIsShort func() bool
 }
 
 const (
@@ -162,7 +164,7 @@ type Engine struct {
 	diskOps  diskOps
 	pressure pressure
 	throttle throttle
-	pacer    *pacer
+	backlog  backlog
 	flushes  flushes
 	notify   notifier
 
@@ -215,7 +217,8 @@ func Open(o Options) (*Engine, error) {
 	e.o.FS = timedFS{withSpace(needed, o.Space), &e.diskOps}
 	e.pressure.growing.Store(true)
 	e.unflushed.stride = sampleStride(o.MemTableBytes)
-	e.pacer = newPacer(o.MemTableBytes, func() bool { return o.MayPace != nil && o.MayPace() && !e.spaceIsShort() })
+	e.backlog.memTableBytes = o.MemTableBytes
+	e.backlog.short = func() bool { return e.spaceIsShort() || o.LogIsShort != nil && o.LogIsShort() }
 	e.notify.init(e.onNotify)
 	e.popt = e.pebbleOptions()
 	db, err := pebble.Open(o.Dir, e.popt)
@@ -276,7 +279,7 @@ func (e *Engine) load() error {
 }
 
 func (e *Engine) pebbleOptions() *pebble.Options {
-	paced := pacedFS{FS: bufferedFS{e.o.FS}, pacer: e.pacer}
+	paced := e.paceFiles(bufferedFS{e.o.FS})
 	po := &pebble.Options{
 		FS:       openingFS{markerFS{paced}, &e.opened},
 		Comparer: comparer,
@@ -327,7 +330,8 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 
 // Close flushes and closes. No other call may be running or follow.
 func (e *Engine) Close() error {
-	defer e.Hurry()()
+	defer e.await(&e.backlog.compactions.urgent)()
+	defer e.await(&e.backlog.flushes.urgent)()
 	err := e.Flush()
 	e.notify.stop()
 	return errors.Join(err, e.db.Close())

@@ -15,12 +15,13 @@ import (
 func (s *Snapshot) Export(ctx context.Context, span mvcc.Span, w io.Writer) error {
 	out, err := newStreamWriter(w, span)
 	if err == nil {
-		n := 0
+		pacer := &recordPacer{}
+		if s.engine != nil {
+			pacer = s.engine.paceCopy(func() bool { return true })
+		}
 		add := func(key, value []byte) error {
-			if n++; n%indexPollEvery == 0 {
-				if err := ctx.Err(); err != nil {
-					return err
-				}
+			if err := pacer.next(ctx); err != nil {
+				return err
 			}
 			return out.add(key, value)
 		}

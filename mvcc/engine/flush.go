@@ -1,11 +1,14 @@
 package engine
 
 import (
+	"context"
 	"fmt"
 	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"braid/internal/background"
 )
 
 // flushes lets callers of Flush share one. Each flush adds a sublevel to L0, however little it holds.
@@ -18,8 +21,29 @@ type flushes struct {
 
 // Flush makes everything visible durable. It returns early when the engine has failed.
 func (e *Engine) Flush() error {
-	defer e.pacer.flushes.hurry()()
+	defer e.await(&e.backlog.flushes.urgent)()
 	return e.flush()
+}
+
+// PrepareFlush lets the background budget pace what a Flush would otherwise do at full speed.
+func (e *Engine) PrepareFlush() error {
+	_, err := e.flushIfLarge()
+	return err
+}
+
+// flushIfLarge flushes a large memtable within the background budget. It first waits for the compaction of a deep LSM level 0
+// while the budget holds that back, because a few more flushes would make it urgent.
+func (e *Engine) flushIfLarge() (flushed bool, _ error) {
+	for e.backlog.sublevels.Load() >= l0SublevelsBacklog && e.backlog.compactionUrgency() != background.Urgent && e.o.Budget.HeldBack() != "" {
+		if err := e.Reclaimer.pause(context.Background()); err != nil {
+			return false, err
+		}
+	}
+	if e.flushes.written.Load() <= e.o.MemTableBytes/64 {
+		return false, nil
+	}
+	defer e.await(&e.backlog.flushes.planned)()
+	return true, e.flush()
 }
 
 // BeginFlush starts a flush that nobody waits for, and that may therefore be paced.
@@ -78,8 +102,9 @@ func (e *Engine) avoidStall() error {
 // totals, so after a write to them Pebble queues it behind the memtable, and one flush covers both. A large memtable
 // is flushed beforehand all the same: Pebble blocks writers if several ingests wait behind it.
 func (e *Engine) prepareIngest() error {
-	if e.flushes.written.Load() > e.o.MemTableBytes/16 {
-		return e.Flush()
+	flushed, err := e.flushIfLarge()
+	if flushed || err != nil {
+		return err
 	}
 	if err := e.avoidStall(); err != nil {
 		return err

@@ -16,11 +16,11 @@ import (
 // A collection goes in chunks: each has its own iterators, so that a long one pins nothing, and
 // one batch.
 const (
-	gcVisitsMax  = 2048
-	gcRemovesMax = 1024
+	gcVisitsMax  = 512
+	gcRemovesMax = 256
 	// The keys of so many chunks of the revision index are sorted before their versions are read. Neighbours then share
 	// blocks, their deletions share a search of the memtable, and a key that was written often is looked up once.
-	gcWindowChunks   = 32
+	gcWindowChunks   = 128
 	gcWindowBytesMax = 8 << 20
 )
 

@@ -35,6 +35,7 @@ type Import struct {
 	maxMod   int64
 	versions int64
 
+	pacer     *recordPacer
 	unchecked int // bytes taken since the last look at the free space
 
 	ownerless  bool     // there is no group, and no position
@@ -55,6 +56,7 @@ func (e *Engine) NewImport(group uint64, span mvcc.Span) (*Import, error) {
 		return nil, err
 	}
 	i := &Import{e: e, group: group, span: span, dir: dir}
+	i.pacer = e.paceCopy(func() bool { return i.ownerless })
 	i.in.head, i.in.add = i.checkSpan, i.add
 	i.data = e.newTables(dir, "data")
 	i.counts = e.counts.NewBuilder(span)
@@ -84,7 +86,9 @@ type follow struct {
 
 func (i *Import) newFollow(kind string, bytesMax int64) follow {
 	sorter := func(what string) slotSorter {
-		return i.e.newSlotSorter(i.dir, kind+"-"+what, bytesMax)
+		s := i.e.newSlotSorter(i.dir, kind+"-"+what, bytesMax)
+		s.pause = i.pause
+		return s
 	}
 	return follow{index: sorter("index"), leases: sorter("leases"), records: sorter("records")}
 }
@@ -122,10 +126,16 @@ func (i *Import) checkSpan(s mvcc.Span) error {
 	return nil
 }
 
+// pause cannot be canceled. The engine's owner makes all work urgent if it has to wait for an import.
+func (i *Import) pause() error { return i.pacer.next(context.Background()) }
+
 // add stages one version.
 func (i *Import) add(key, value []byte) error {
 	if bytes.Compare(key, i.last) <= 0 {
 		return fmt.Errorf("%w: %v after %v", ErrStream, prettyKey(key), prettyKey(i.last))
+	}
+	if err := i.pause(); err != nil {
+		return err
 	}
 	i.last = append(i.last[:0], key...)
 	if key[0] == spaceSystem {
@@ -202,7 +212,6 @@ func (i *Import) install(position []byte) error {
 		return err
 	}
 	e.Reclaimer.blobs.movedAt.Store(new(time.Now()))
-	defer e.Hurry()() // the ingest may wait for a flush
 	if err := e.counts.Replace(i.counts, func() error { return i.ingest(&rest, delta) }); err != nil {
 		return err
 	}
@@ -228,6 +237,7 @@ func (i *Import) ingest(rest *tables, delta totals) error {
 	if err := e.prepareIngest(); err != nil {
 		return err
 	}
+	defer e.await(&e.backlog.flushes.urgent)() // the ingest may wait for a flush, and writers for the ingest
 	if i.beforeIngest != nil {
 		i.beforeIngest()
 	}
@@ -256,7 +266,7 @@ func (i *Import) stageRest(t *tables, position []byte) (delta totals, err error)
 	var old spanTotals
 	err = i.e.eachHead(i.span, func(v *mvcc.Version, valueBytes int) error {
 		old.add(v, valueBytes)
-		return stale.version(v)
+		return errors.Join(stale.version(v), i.pause())
 	})
 	for _, kind := range mvcc.RecordKinds {
 		if err == nil {
@@ -267,7 +277,7 @@ func (i *Import) stageRest(t *tables, position []byte) (delta totals, err error)
 		return totals{}, err
 	}
 	// In the order of the spaces.
-	if err := mergeSlots(t, &i.fresh.leases, &stale.leases); err != nil {
+	if err := i.mergeSlots(t, &i.fresh.leases, &stale.leases); err != nil {
 		return totals{}, err
 	}
 	delta = i.totals.totals
@@ -286,14 +296,14 @@ func (i *Import) stageRest(t *tables, position []byte) (delta totals, err error)
 			return totals{}, err
 		}
 	}
-	if err := mergeSlots(t, &i.fresh.index, &stale.index); err != nil {
+	if err := i.mergeSlots(t, &i.fresh.index, &stale.index); err != nil {
 		return totals{}, err
 	}
-	return delta, mergeSlots(t, &i.fresh.records, &stale.records)
+	return delta, i.mergeSlots(t, &i.fresh.records, &stale.records)
 }
 
 // mergeSlots writes the fresh records, and the removal of stale ones that are not fresh.
-func mergeSlots(t *tables, fresh, stale *slotSorter) (err error) {
+func (i *Import) mergeSlots(t *tables, fresh, stale *slotSorter) (err error) {
 	f, err := fresh.iterate()
 	if err != nil {
 		return err
@@ -326,6 +336,9 @@ func mergeSlots(t *tables, fresh, stale *slotSorter) (err error) {
 		}
 		if err == nil && dropStale {
 			sp, sok, err = s.next()
+		}
+		if err == nil {
+			err = i.pause()
 		}
 		if err != nil {
 			return err

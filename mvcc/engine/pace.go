@@ -1,130 +1,135 @@
 package engine
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"braid/internal/background"
 )
 
 const (
-	// A paced job works for workSlice, the resolution of Go's timers, and then sleeps restFactor times as long. With an
-	// eighth of a core, a flush takes about a quarter of the time in which 10,000 Kubernetes nodes fill a memtable.
-	workSlice  = time.Millisecond
-	restFactor = 7
-	// quietAfter is the time without a write after which pacing ends. Below ten writes a second, few meet a job.
-	quietAfter = 100 * time.Millisecond
-	// burstGap is longer than Pebble's write stalls usually are.
-	burstGap = time.Second
-	// l0SublevelsUnpaced is midway between where Pebble starts an LSM compaction and l0SublevelsBehind.
-	l0SublevelsUnpaced = 6
-	// reclaimPacedMax lets a Reclaim end well within the five minutes between an API server's compactions.
-	reclaimPacedMax = 2 * time.Minute
+	// l0SublevelsBacklog is midway between where Pebble starts an LSM compaction and l0SublevelsBehind.
+	l0SublevelsBacklog = 6
+	// l0SublevelsUrgent leaves room for the flushes of a few moves before writes are slowed down.
+	l0SublevelsUrgent = l0SublevelsHigh - 3
+	// reclaimRoutineMax lets a Reclaim end well within the five minutes between an API server's compactions.
+	reclaimRoutineMax = 2 * time.Minute
+	// pauseEvery records take well under a slice of the budget, and far longer than a look at the clock.
+	pauseEvery = 32
 )
 
-// pacer spreads flushes and LSM compactions over time while clients write. At full speed they compete with the WAL
-// for the disk. They also keep Go from polling the network on their processor.
-//
-// Pacing only uses slack. It ends well before writers would be slowed down, and whenever somebody waits for the work.
-type pacer struct {
+// backlog says how urgent flushes and LSM compactions are. They are routine while they keep up, and urgent well before
+// writers would be slowed down.
+type backlog struct {
 	memTableBytes int64
-	allowed       func() bool
-	now           func() time.Duration
-	sleep         func(time.Duration)
+	short         func() bool // of disk space
 
-	flushes, compactions jobClass
+	flushes, compactions waiters
 
-	quietAt     atomic.Int64 // a time.Duration
-	backlog     atomic.Bool  // of LSM compactions
-	deadline    atomic.Int64 // a time.Duration after which the running Reclaim is not paced; zero for none
+	sublevels   atomic.Int32
+	stalling    atomic.Bool  // memtables or flushable ingests are piling up
+	overdueAt   atomic.Int64 // Unix nanoseconds, for the running Reclaim; zero for none
 	duringFlush atomic.Int64 // bytes committed since the last flush began
+	fullFlush   atomic.Bool  // the last flush had at least half of a memtable
 	// lateFlush is set if the last flush ended with half of the next memtable written.
 	lateFlush atomic.Bool
 }
 
-// jobClass is shared by the files of one kind of job, because a job writes a table and a blob file in turns.
-type jobClass struct {
-	waiters    atomic.Int64
-	sliceBegan atomic.Int64 // a time.Duration
-}
+// waiters counts who waits for one kind of job.
+type waiters struct{ planned, urgent atomic.Int64 }
 
-func (c *jobClass) hurry() (done func()) {
-	c.waiters.Add(1)
-	return func() { c.waiters.Add(-1) }
-}
-
-func newPacer(memTableBytes int64, allowed func() bool) *pacer {
-	origin := time.Now()
-	return &pacer{
-		memTableBytes: memTableBytes, allowed: allowed,
-		now: func() time.Duration { return time.Since(origin) }, sleep: time.Sleep,
-	}
-}
-
-// committed records a batch. Only versions are evidence of clients; MVCC GC and positions write none.
-func (p *pacer) committed(bytes int64, versions bool) {
-	p.duringFlush.Add(bytes)
-	if !versions {
-		return
-	}
-	now := p.now()
-	quietAt := time.Duration(p.quietAt.Swap(int64(now + quietAfter)))
-	if now >= quietAt+burstGap {
-		p.lateFlush.Store(false) // it was late for a burst that has ended
-	}
-}
-
-func (p *pacer) flushBegan() { p.duringFlush.Store(0) }
-
-func (p *pacer) flushEnded() { p.lateFlush.Store(p.duringFlush.Load() >= p.memTableBytes/2) }
-
-// beginReclaim limits the time for which a Reclaim is paced. It might never end while garbage keeps arriving.
-func (p *pacer) beginReclaim() (done func()) {
-	p.deadline.Store(int64(p.now() + reclaimPacedMax))
-	return func() { p.deadline.Store(0) }
-}
-
-// paces reports whether jobs of a class should rest now.
-func (p *pacer) paces(c *jobClass) bool {
-	now, deadline := p.now(), time.Duration(p.deadline.Load())
+func (w *waiters) urgency() background.Urgency {
 	switch {
-	case c.waiters.Load() > 0 || now >= time.Duration(p.quietAt.Load()):
-		return false
-	case p.lateFlush.Load():
-		return false
-	case c == &p.flushes && p.duringFlush.Load() >= p.memTableBytes/4:
-		return false
-	case c == &p.compactions && (p.backlog.Load() || deadline != 0 && now >= deadline):
-		return false
+	case w.urgent.Load() > 0:
+		return background.Urgent
+	case w.planned.Load() > 0:
+		return background.Planned
 	}
-	return p.allowed()
+	return background.Routine
 }
 
-// rest sleeps if a job has worked for a slice. A much longer slice was mostly a wait, and counts as two.
-func (p *pacer) rest(c *jobClass) {
-	worked := p.now() - time.Duration(c.sliceBegan.Load())
-	if worked < workSlice {
-		return
-	}
-	if p.paces(c) {
-		p.sleep(restFactor * min(worked, 2*workSlice))
-	}
-	c.sliceBegan.Store(int64(p.now()))
+func (b *backlog) flushBegan() { b.fullFlush.Store(b.duringFlush.Swap(0) >= b.memTableBytes/2) }
+
+func (b *backlog) flushEnded() { b.lateFlush.Store(b.duringFlush.Load() >= b.memTableBytes/2) }
+
+// beginReclaim limits the time for which a Reclaim is routine. It might never end while garbage keeps arriving.
+func (b *backlog) beginReclaim() (done func()) {
+	b.overdueAt.Store(time.Now().Add(reclaimRoutineMax).UnixNano())
+	return func() { b.overdueAt.Store(0) }
 }
 
-// Hurry runs all background work at full speed until done is called.
-func (e *Engine) Hurry() (done func()) {
-	flushed, compacted := e.pacer.flushes.hurry(), e.pacer.compactions.hurry()
+func (b *backlog) flushUrgency() background.Urgency {
+	if b.lateFlush.Load() || b.stalling.Load() || b.duringFlush.Load() >= b.memTableBytes/4 || b.short() {
+		return background.Urgent
+	}
+	return b.flushes.urgency()
+}
+
+// compactionUrgency lets level 0 grow deeper if moves fill it. Each adds small tables that overlap the whole revision
+// index, so one LSM compaction for several moves costs about as much as one for each.
+func (b *backlog) compactionUrgency() background.Urgency {
+	sublevels, overdueAt := b.sublevels.Load(), b.overdueAt.Load()
+	switch {
+	case sublevels >= l0SublevelsUrgent, sublevels >= l0SublevelsBacklog && (b.fullFlush.Load() || b.lateFlush.Load()), b.short():
+		return background.Urgent
+	case sublevels >= l0SublevelsBacklog, overdueAt != 0 && time.Now().UnixNano() >= overdueAt:
+		return max(background.Planned, b.compactions.urgency())
+	}
+	return b.compactions.urgency()
+}
+
+// await counts a waiter until done is called.
+func (e *Engine) await(count *atomic.Int64) (done func()) {
+	count.Add(1)
+	e.o.Budget.Recheck()
+	return func() { count.Add(-1) }
+}
+
+// Expedite gives flushes and LSM compactions the whole background budget, until done is called.
+func (e *Engine) Expedite() (done func()) {
+	flushed, compacted := e.await(&e.backlog.flushes.planned), e.await(&e.backlog.compactions.planned)
 	return func() {
 		flushed()
 		compacted()
 	}
 }
 
-// pacedFS lets flushes and LSM compactions rest between the blocks that they write.
+// recordPacer pauses a job between records.
+type recordPacer struct {
+	job     *background.Job
+	records int
+}
+
+// paceCopy paces an export, an import or a drop. frees reports whether it gives space back to this disk.
+func (e *Engine) paceCopy(frees func() bool) *recordPacer {
+	return &recordPacer{job: e.o.Budget.BeginWith("copy", func() background.Urgency {
+		if frees() && e.spaceIsShort() {
+			return background.Urgent
+		}
+		return background.Planned
+	})}
+}
+
+func (p *recordPacer) next(ctx context.Context) error {
+	p.records++
+	if p.records%pauseEvery != 0 {
+		return nil
+	}
+	return p.job.Pause(ctx)
+}
+
+// pacedFS lets flushes and LSM compactions pause between the blocks that they write. The files of one kind share a job,
+// because Pebble writes a table and a blob file in turns.
 type pacedFS struct {
 	vfs.FS
-	pacer *pacer
+	flushes, compactions *background.Job
+}
+
+func (e *Engine) paceFiles(fs vfs.FS) pacedFS {
+	return pacedFS{fs, e.o.Budget.BeginWith("flush", e.backlog.flushUrgency), e.o.Budget.BeginWith("lsm-compaction", e.backlog.compactionUrgency)}
 }
 
 // Create implements vfs.FS.
@@ -133,11 +138,12 @@ func (fs pacedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File,
 	if err != nil || !holdsBlocks(name) {
 		return f, err
 	}
-	class := &fs.pacer.compactions
+	job := fs.compactions
 	if category == memTableFlush {
-		class = &fs.pacer.flushes
+		job = fs.flushes
 	}
-	return &pacedFile{File: f, pacer: fs.pacer, class: class}, nil
+	job.Resume()
+	return &pacedFile{f, job}, nil
 }
 
 // memTableFlush is the category under which Pebble creates the output of a flush.
@@ -148,12 +154,12 @@ func (fs pacedFS) Unwrap() vfs.FS { return fs.FS }
 
 type pacedFile struct {
 	vfs.File
-	pacer *pacer
-	class *jobClass
+	job *background.Job
 }
 
 func (f *pacedFile) Write(p []byte) (int, error) {
-	n, err := f.File.Write(p)
-	f.pacer.rest(f.class)
-	return n, err
+	if err := f.job.Pause(context.Background()); err != nil {
+		return 0, err
+	}
+	return f.File.Write(p)
 }

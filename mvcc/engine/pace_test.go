@@ -2,94 +2,60 @@ package engine
 
 import (
 	"fmt"
-	"math"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"braid/internal/background"
 	"braid/mvcc"
 )
 
-// fakePacer is a pacer to which a client has just written, with a clock that only its sleeps and the test advance.
-type fakePacer struct {
-	*pacer
-	clock, slept time.Duration
-	diskIsShort  bool
-}
-
-func newFakePacer() *fakePacer {
-	f := &fakePacer{clock: time.Hour}
-	f.pacer = newPacer(1000, func() bool { return !f.diskIsShort })
-	f.now = func() time.Duration { return f.clock }
-	f.sleep = func(d time.Duration) {
-		f.clock += d
-		f.slept += d
-	}
-	f.committed(1, true)
-	return f
-}
-
-func TestPacingGivesWay(t *testing.T) {
+func TestUrgencyOfFlushesAndCompactions(t *testing.T) {
+	const routine, planned, urgent = background.Routine, background.Planned, background.Urgent
 	for _, c := range []struct {
 		name                 string
-		change               func(*fakePacer)
-		flushes, compactions bool // are paced
+		change               func(*backlog)
+		flushes, compactions background.Urgency
 	}{
-		{"with slack", func(*fakePacer) {}, true, true},
-		{"in a long Reclaim", func(f *fakePacer) {
-			f.beginReclaim()
-			f.clock += reclaimPacedMax
-			f.committed(1, true)
-		}, true, false},
-		{"when only MVCC GC writes", func(f *fakePacer) {
-			f.clock += quietAfter
-			f.committed(1, false)
-		}, false, false},
-		{"on a short disk", func(f *fakePacer) { f.diskIsShort = true }, false, false},
-		{"when a flush is awaited", func(f *fakePacer) { f.flushes.hurry() }, false, true},
-		{"after that wait", func(f *fakePacer) { f.flushes.hurry()() }, true, true},
-		{"with a backlog", func(f *fakePacer) { f.backlog.Store(true) }, true, false},
-		{"when the next memtable fills", func(f *fakePacer) { f.committed(250, true) }, false, true},
-		{"after a late flush", func(f *fakePacer) {
-			f.committed(500, true)
-			f.flushEnded()
-			f.flushBegan()
-		}, false, false},
-		{"after a pause in the writes", func(f *fakePacer) {
-			f.lateFlush.Store(true)
-			f.clock += quietAfter + burstGap
-			f.committed(1, true)
-		}, true, true},
-		{"after a flush in time", func(f *fakePacer) {
-			f.lateFlush.Store(true)
-			f.flushEnded()
-		}, true, true},
+		{"with slack", func(*backlog) {}, routine, routine},
+		{"in a Reclaim", func(b *backlog) { b.beginReclaim() }, routine, routine},
+		{"in a long Reclaim", func(b *backlog) {
+			b.beginReclaim()
+			b.overdueAt.Add(-int64(reclaimRoutineMax))
+		}, routine, planned},
+		{"on a short disk", func(b *backlog) { b.short = func() bool { return true } }, urgent, urgent},
+		{"when a move waits for a flush", func(b *backlog) { b.flushes.planned.Add(1) }, planned, routine},
+		{"when a merge waits for a flush", func(b *backlog) { b.flushes.urgent.Add(1) }, urgent, routine},
+		{"when moves have filled level 0", func(b *backlog) { b.sublevels.Store(l0SublevelsUrgent - 1) }, routine, planned},
+		{"before writes are throttled", func(b *backlog) { b.sublevels.Store(l0SublevelsHigh - 1) }, routine, urgent},
+		{"when writes have filled level 0", func(b *backlog) {
+			b.duringFlush.Store(1000)
+			b.flushBegan()
+			b.sublevels.Store(l0SublevelsBacklog)
+		}, routine, urgent},
+		{"when memtables pile up", func(b *backlog) { b.stalling.Store(true) }, urgent, routine},
+		{"when the next memtable fills", func(b *backlog) { b.duringFlush.Store(250) }, urgent, routine},
+		{"after a late flush", func(b *backlog) {
+			b.duringFlush.Store(500)
+			b.flushEnded()
+			b.flushBegan()
+		}, urgent, routine},
+		{"after a flush in time", func(b *backlog) {
+			b.lateFlush.Store(true)
+			b.flushEnded()
+		}, routine, routine},
 	} {
-		f := newFakePacer()
-		c.change(f)
-		if flushes, compactions := f.paces(&f.flushes), f.paces(&f.compactions); flushes != c.flushes || compactions != c.compactions {
-			t.Errorf("%s: flushes are paced: %v, LSM compactions: %v", c.name, flushes, compactions)
+		b := &backlog{memTableBytes: 1000, short: func() bool { return false }}
+		c.change(b)
+		if flushes, compactions := b.flushUrgency(), b.compactionUrgency(); flushes != c.flushes || compactions != c.compactions {
+			t.Errorf("%s: flushes have the urgency %d, and LSM compactions %d", c.name, flushes, compactions)
 		}
 	}
 }
 
-func TestPacedJobGetsItsShare(t *testing.T) {
-	f := newFakePacer()
-	f.compactions.sliceBegan.Store(int64(f.clock))
-	for range 1000 {
-		f.clock += workSlice / 10
-		f.committed(0, true)
-		f.rest(&f.compactions)
-	}
-	if want := 100 * workSlice * restFactor; f.slept != want {
-		t.Errorf("slept for %v, want %v", f.slept, want)
-	}
-}
-
 func openPaced(t *testing.T, fs vfs.FS) *Engine {
-	e, err := Open(Options{Dir: "/state", FS: fs, MayPace: func() bool { return true }})
+	e, err := Open(Options{Dir: "/state", FS: fs})
 	succeed(t, err)
 	t.Cleanup(func() { succeed(t, e.Close()) })
 	e.pressure.growing.Store(false) // or the engine begins flushes of its own
@@ -109,39 +75,43 @@ func (fs createdFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fil
 	return fs.FS.Create(name, category)
 }
 
-func TestAwaitedWorkIsNotPaced(t *testing.T) {
+func TestUrgencyOfAwaitedWork(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		work    func(*Engine) error
 		flushes bool // the work waits for them, and otherwise for LSM compactions
-		paced   bool
+		want    background.Urgency
 	}{
-		{"Flush", (*Engine).Flush, true, false},
-		{"Discard", func(e *Engine) error { return e.Discard(mvcc.Span{Start: []byte("k1")}) }, true, false},
-		{"ReclaimAll", func(e *Engine) error { return e.Reclaimer.ReclaimAll(t.Context()) }, false, false},
-		{"Reclaim", func(e *Engine) error { return e.Reclaimer.Reclaim(t.Context()) }, false, true},
+		{"Flush", (*Engine).Flush, true, background.Urgent},
+		{"PrepareFlush", (*Engine).PrepareFlush, true, background.Planned},
+		{"Discard", func(e *Engine) error { return e.Discard(mvcc.Span{Start: []byte("k1")}) }, true, background.Planned},
+		{"ReclaimAll", func(e *Engine) error { return e.Reclaimer.ReclaimAll(t.Context()) }, false, background.Planned},
+		{"Reclaim", func(e *Engine) error { return e.Reclaimer.Reclaim(t.Context()) }, false, background.Routine},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var e *Engine
 			var observing atomic.Bool
-			paced := make(chan bool, 1)
+			urgency := make(chan background.Urgency, 1)
 			e = openPaced(t, createdFS{vfs.NewMem(), func(category vfs.DiskWriteCategory) {
 				if category == vfs.WriteCategoryUnspecified || (category == memTableFlush) != c.flushes || !observing.Swap(false) {
 					return
 				}
-				class := &e.pacer.compactions
 				if c.flushes {
-					class = &e.pacer.flushes
+					urgency <- e.backlog.flushUrgency()
+				} else {
+					urgency <- e.backlog.compactionUrgency()
 				}
-				paced <- e.pacer.paces(class)
 			}})
 			putEvery(t, e, 1, 2, spaceValueBytes)
 			collectHalf(t, e)
-			e.pacer.quietAt.Store(math.MaxInt64 / 2) // as if clients never stopped writing
+			e.flushes.written.Store(e.o.MemTableBytes / 2) // as if the memtable were large
 			observing.Store(true)
 			succeed(t, c.work(e))
-			if got := <-paced; got != c.paced {
-				t.Errorf("the first job was paced: %v", got)
+			if len(urgency) == 0 {
+				t.Fatal("no job ran")
+			}
+			if got := <-urgency; got != c.want {
+				t.Errorf("the first job had the urgency %d", got)
 			}
 		})
 	}

@@ -109,14 +109,14 @@ func (e *Engine) growth(m *pebble.Metrics) {
 }
 
 func (e *Engine) onFlushBegin(pebble.FlushInfo) {
-	e.pacer.flushBegan()
+	e.backlog.flushBegan()
 	e.unflushed.flushBegan()
 }
 
 func (e *Engine) onFlushEnd(info pebble.FlushInfo) {
 	if info.Err == nil {
 		e.notify.flushed.Store(true)
-		e.pacer.flushEnded()
+		e.backlog.flushEnded()
 		e.mix.age()
 		e.unflushed.flushEnded()
 	}
@@ -136,7 +136,9 @@ func (e *Engine) onNotify(flushed bool) {
 	if e.o.TolerateCorruption { // there is no compaction to wait for
 		sublevels = 0
 	}
-	e.pacer.backlog.Store(sublevels >= l0SublevelsUnpaced)
+	e.backlog.sublevels.Store(sublevels)
+	e.backlog.stalling.Store(m.MemTable.Count >= memTablesHigh)
+	e.o.Budget.Recheck()
 	e.pressure.high.Store(m.MemTable.Count >= memTablesHigh || sublevels >= l0SublevelsHigh)
 	e.pressure.behind.Store(int64(m.MemTable.Size) >= memTablesHigh*e.o.MemTableBytes || sublevels >= l0SublevelsBehind)
 	deep := sublevels >= l0SublevelsMax

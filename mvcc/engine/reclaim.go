@@ -61,7 +61,7 @@ func (r *Reclaimer) Reclaim(ctx context.Context) error { return r.reclaim(ctx, f
 
 // ReclaimAll is Reclaim however little garbage there is. Files that a Snapshot pins stay until it is closed.
 func (r *Reclaimer) ReclaimAll(ctx context.Context) error {
-	defer r.engine.Hurry()()
+	defer r.engine.Expedite()()
 	return r.reclaim(ctx, true)
 }
 
@@ -94,7 +94,7 @@ func (r *Reclaimer) reclaim(ctx context.Context, all bool) (err error) {
 
 // beginRewrites returns a context that ends if LSM compactions find no room. The caller holds r.running.
 func (r *Reclaimer) beginRewrites(ctx context.Context) (_ context.Context, end func()) {
-	endReclaim := r.engine.pacer.beginReclaim()
+	endReclaim := r.engine.backlog.beginReclaim()
 	ctx, cancel := context.WithCancelCause(ctx)
 	r.refusals.Store(0)
 	r.cancel.Store(&cancel)

@@ -16,7 +16,8 @@ import (
 // sequence number, and an import that excises their span takes the data away under them.
 type Snapshot struct {
 	reader
-	pin *pinned
+	pin    *pinned
+	engine *Engine // nil in an inspection
 }
 
 // pinned hands out iterators over the state of one that is never moved.
@@ -44,7 +45,7 @@ func (e *Engine) Snapshot() (*Snapshot, error) {
 		return nil, fmt.Errorf("engine: snapshot: %w", err)
 	}
 	p := &pinned{it: it}
-	return &Snapshot{reader: reader{src: p, reportTo: e.reportTo}, pin: p}, nil
+	return &Snapshot{reader: reader{src: p, reportTo: e.reportTo}, pin: p, engine: e}, nil
 }
 
 var _ mvcc.Reader = (*Snapshot)(nil)

@@ -107,6 +107,7 @@ type slotSorter struct {
 	bytes    int64
 	bytesMax int64
 	runs     [][]sstable.ReadableFile
+	pause    func() error // is called for each record
 }
 
 type pair struct{ key, value []byte }
@@ -118,7 +119,7 @@ func (e *Engine) newSlotSorter(dir, kind string, bytesMax int64) slotSorter {
 	// Runs are only read in order, and all at once: each keeps an index block in memory.
 	t := e.newTables(dir, kind)
 	t.layout.FilterPolicy, t.layout.IndexBlockSize = nil, blockBytes
-	return slotSorter{t: t, bytesMax: bytesMax}
+	return slotSorter{t: t, bytesMax: bytesMax, pause: func() error { return nil }}
 }
 
 // addIndex adds a version's record in the revision index.
@@ -139,9 +140,11 @@ func (s *slotSorter) add(key, value []byte) error {
 }
 
 func (s *slotSorter) spill() error {
-	s.sort()
+	if err := s.sort(); err != nil {
+		return err
+	}
 	for _, p := range s.pairs {
-		if err := s.t.set(p.key, p.value); err != nil {
+		if err := errors.Join(s.t.set(p.key, p.value), s.pause()); err != nil {
 			return err
 		}
 	}
@@ -152,8 +155,8 @@ func (s *slotSorter) spill() error {
 // iterate returns the records in order. The sorter takes no more.
 func (s *slotSorter) iterate() (pairIter, error) {
 	if len(s.t.paths) == 0 {
-		s.sort()
-		return &pairSlice{pairs: s.pairs}, nil
+		err := s.sort()
+		return &pairSlice{pairs: s.pairs}, err
 	}
 	if len(s.pairs) > 0 {
 		if err := s.spill(); err != nil {
@@ -221,6 +224,15 @@ func (r *pairRuns) next() (p pair, ok bool, err error) {
 
 func (r *pairRuns) close() error { return r.it.Close() }
 
-func (s *slotSorter) sort() {
-	slices.SortFunc(s.pairs, func(a, b pair) int { return bytes.Compare(a.key, b.key) })
+// sort pauses too, because a full buffer takes as long as many slices. A comparison costs far less than a record.
+func (s *slotSorter) sort() (err error) {
+	var comparisons int
+	slices.SortFunc(s.pairs, func(a, b pair) int {
+		comparisons++
+		if comparisons%pauseEvery == 0 && err == nil {
+			err = s.pause()
+		}
+		return bytes.Compare(a.key, b.key)
+	})
+	return err
 }

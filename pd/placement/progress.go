@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/background"
 	"braid/internal/raftid"
 	"braid/pd/pdpb"
 )
@@ -29,6 +30,8 @@ type Progress struct {
 	Copied         uint64
 	BytesPerSecond float64
 	TimeLeft       time.Duration // zero if unknown
+	// HeldBack is set while a store slows its background work down for its clients.
+	HeldBack background.Cause
 	// Balanced is set if nothing is left, all stores are up, and they are within the tolerance of their shares.
 	Balanced bool
 	// EmptyStores is set with Balanced. It counts the stores that have no replica because there is so little data.
@@ -161,6 +164,11 @@ func (s *scheduler) progress() (Progress, map[raftid.StoreID]Backlog) {
 		}
 		if done > 0 {
 			p.TimeLeft = time.Duration(float64(period) * left / done)
+		}
+	}
+	for _, st := range s.stores {
+		if st.fresh && !finished {
+			p.HeldBack = p.HeldBack.Worse(st.heldBack)
 		}
 	}
 	p.Balanced = finished && s.atRest()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"braid/internal/background"
 	"braid/internal/raftid"
 	"braid/pd/membership"
 	"braid/pd/order"
@@ -69,6 +70,7 @@ type storeState struct {
 	diskUsed, diskCapacity float64
 	logicalBytes, quota    float64
 	refusesCopies          bool
+	heldBack               background.Cause
 	deferred               map[uint64]float32
 
 	aliveAt    time.Duration
@@ -199,6 +201,7 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 	st.pressure.observe(stats, s.policy.BusyShare)
 	st.clients.observe(stats.Clients)
 	st.refusesCopies, st.deferred = stats.RefusesCopies, stats.DeferredWrites
+	st.heldBack = background.Cause(stats.HeldBack)
 	st.diskUsed, st.diskCapacity = float64(stats.DiskUsed), float64(stats.DiskCapacity)
 	st.logicalBytes, st.quota = float64(stats.LogicalBytes), float64(stats.QuotaBytes)
 	for _, x := range stats.Regions {

@@ -168,3 +168,10 @@ func (h *Host) nextDiscard() *discard {
 	}
 	return nil
 }
+
+// Discarding reports whether the data of a removed replica waits for Discard.
+func (h *Host) Discarding() bool {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	return len(h.mu.discards) > 0
+}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/backup/backuppb"
+	"braid/internal/background"
 	"braid/internal/export"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -50,6 +51,7 @@ type Server struct {
 	Replicas func() int
 	// Deletions, if set, returns the keys that a revision deleted, unless they exceed a size.
 	Deletions func(ctx context.Context, rev mvcc.Revision, bytesMax int) ([][]byte, error)
+	Budget    *background.Budget // optional
 	Logger    *zap.Logger
 
 	running atomic.Int32
@@ -90,7 +92,7 @@ func (s *Server) export(ctx context.Context, out chan<- *backuppb.ExportResponse
 	}
 	began := time.Now()
 	e := &encoder{server: s, ctx: ctx, out: out, next: &backuppb.ExportResponse{}}
-	err := s.Source.Export(ctx, e, router.ExportOptions{PageTimeout: PageTimeout, Begin: e.begin, EndPage: e.flush})
+	err := s.Source.Export(ctx, e, router.ExportOptions{PageTimeout: PageTimeout, Begin: e.begin, EndPage: e.flush, Job: s.Budget.Begin("backup")})
 	if err == nil {
 		err = e.flush()
 	}
@@ -166,6 +168,7 @@ func (e *encoder) Lease(id int64, rec regionpb.LeaseRecord) error {
 
 func (e *encoder) flush() error {
 	resp := e.next
+	resp.HeldBack = string(e.server.Budget.HeldBack())
 	e.next = &backuppb.ExportResponse{}
 	select {
 	case e.out <- resp:

@@ -18,6 +18,7 @@ import (
 
 	"braid/cmd/internal/backup/backuppb"
 	"braid/cmd/internal/backup/objstore"
+	"braid/internal/background"
 	"braid/mvcc"
 	"braid/region/regionpb"
 )
@@ -37,6 +38,8 @@ type Options struct {
 	RangeBytes int64
 	// Progress receives the number of keys written and an estimate of the total, which is 0 if unknown.
 	Progress func(done, total int64)
+	// HeldBack, if set, is told with each response whether the node slows the export down.
+	HeldBack func(background.Cause)
 	// Keys encrypt every file, the manifest included.
 	Keys objstore.Keys
 }
@@ -70,6 +73,9 @@ func (w *Writer) save(recv func() (*backuppb.ExportResponse, error)) (m *Manifes
 		resp, err := recv()
 		if errors.Is(err, io.EOF) {
 			return w.Commit()
+		}
+		if err == nil && w.options.HeldBack != nil {
+			w.options.HeldBack(background.Cause(resp.HeldBack))
 		}
 		if err == nil {
 			err = w.add(resp)

@@ -274,6 +274,8 @@ type StoreStats struct {
 	LinkBusy      float32 `protobuf:"fixed32,16,opt,name=link_busy,json=linkBusy,proto3" json:"link_busy,omitempty"`       // how full the longest queue of Raft's messages to a peer is
 	WorkerBusy    float32 `protobuf:"fixed32,17,opt,name=worker_busy,json=workerBusy,proto3" json:"worker_busy,omitempty"` // the share of the time that busiest_region had a worker
 	BusiestRegion uint64  `protobuf:"varint,18,opt,name=busiest_region,json=busiestRegion,proto3" json:"busiest_region,omitempty"`
+	// Why the store's budget for background work has just held work back, if it has.
+	HeldBack      string `protobuf:"bytes,19,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -432,6 +434,13 @@ func (x *StoreStats) GetBusiestRegion() uint64 {
 		return x.BusiestRegion
 	}
 	return 0
+}
+
+func (x *StoreStats) GetHeldBack() string {
+	if x != nil {
+		return x.HeldBack
+	}
+	return ""
 }
 
 // ClientDemand is what a store's gateway has served since the last response, per second.
@@ -757,7 +766,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\aBLOCKED\x10\x01\x12\b\n" +
 	"\x04SLOW\x10\x02\x12\x10\n" +
 	"\fLONG_TIMEOUT\x10\x03\x12\f\n" +
-	"\bDECLARED\x10\x04\"\xfc\x05\n" +
+	"\bDECLARED\x10\x04\"\x99\x06\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
@@ -782,7 +791,8 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\tlink_busy\x18\x10 \x01(\x02R\blinkBusy\x12\x1f\n" +
 	"\vworker_busy\x18\x11 \x01(\x02R\n" +
 	"workerBusy\x12%\n" +
-	"\x0ebusiest_region\x18\x12 \x01(\x04R\rbusiestRegion\x1aA\n" +
+	"\x0ebusiest_region\x18\x12 \x01(\x04R\rbusiestRegion\x12\x1b\n" +
+	"\theld_back\x18\x13 \x01(\tR\bheldBack\x1aA\n" +
 	"\x13DeferredWritesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"S\n" +

@@ -63,8 +63,9 @@ type ExportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Set in the first response. A later header restarts the export and voids what came before.
 	Header        *Header  `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	Keys          []*Key   `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`     // ascending throughout the export
-	Leases        []*Lease `protobuf:"bytes,3,rep,name=leases,proto3" json:"leases,omitempty"` // each before its first key
+	Keys          []*Key   `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`                         // ascending throughout the export
+	Leases        []*Lease `protobuf:"bytes,3,rep,name=leases,proto3" json:"leases,omitempty"`                     // each before its first key
+	HeldBack      string   `protobuf:"bytes,4,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"` // why the node's budget for background work slows the export down, if it does
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -118,6 +119,13 @@ func (x *ExportResponse) GetLeases() []*Lease {
 		return x.Leases
 	}
 	return nil
+}
+
+func (x *ExportResponse) GetHeldBack() string {
+	if x != nil {
+		return x.HeldBack
+	}
+	return ""
 }
 
 type Header struct {
@@ -483,11 +491,12 @@ var File_cmd_internal_backup_backuppb_backup_proto protoreflect.FileDescriptor
 const file_cmd_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\n" +
 	")cmd/internal/backup/backuppb/backup.proto\x12\x0fbraid.backup.v1\"\x0f\n" +
-	"\rExportRequest\"\x9b\x01\n" +
+	"\rExportRequest\"\xb8\x01\n" +
 	"\x0eExportResponse\x12/\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.braid.backup.v1.HeaderR\x06header\x12(\n" +
 	"\x04keys\x18\x02 \x03(\v2\x14.braid.backup.v1.KeyR\x04keys\x12.\n" +
-	"\x06leases\x18\x03 \x03(\v2\x16.braid.backup.v1.LeaseR\x06leases\"\x90\x02\n" +
+	"\x06leases\x18\x03 \x03(\v2\x16.braid.backup.v1.LeaseR\x06leases\x12\x1b\n" +
+	"\theld_back\x18\x04 \x01(\tR\bheldBack\"\x90\x02\n" +
 	"\x06Header\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1a\n" +

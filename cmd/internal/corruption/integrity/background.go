@@ -18,10 +18,9 @@ import (
 )
 
 const (
-	// A pass rests so many times as long as a comparison took. A replica reads at half a core, and each of a region's
-	// stores runs a pass, so three periodic passes take 3% of a core on each.
-	periodicRest = 50
-	followUpRest = 4
+	// The periodic pass rests so many times as long as a comparison took. A replica reads with at most one core, and each
+	// of a region's stores runs a pass, so three of them take 3% of a core on each.
+	periodicRest = 100
 	// pollMax bounds the wait before the periodic pass looks for work, also after a start.
 	pollMax = time.Minute
 	// retryMax bounds the pause before a comparison that settled nothing is repeated.
@@ -59,7 +58,7 @@ func (c *Checker) runPeriodic(ctx context.Context) {
 // runFollowUps compares new copies, and regions with a difference until it is gone. A copy waits until it votes,
 // because its move compares it before that, and a second comparison would halve the speed of all moves.
 func (c *Checker) runFollowUps(ctx context.Context) {
-	p := pass{Checker: c, rest: followUpRest, due: func(_ *host.Replica, d *pdpb.Descriptor, s rangeState) bool {
+	p := pass{Checker: c, due: func(_ *host.Replica, d *pdpb.Descriptor, s rangeState) bool {
 		newVoter := s.trust == integritypb.Trust_COPIED && !d.HasRole(c.cfg.Peers.Self, pdpb.Learner)
 		return s.difference != "" || c.cfg.Interval > 0 && newVoter && c.votersUp(d)
 	}}
@@ -135,7 +134,7 @@ type passResult struct{ due, complete int }
 func (p *pass) run(ctx context.Context) (result passResult) {
 	queue, held := p.queue()
 	result.due = len(queue)
-	var incomplete []uint64
+	var missed incomplete
 	for _, r := range queue {
 		d := r.Descriptor()
 		s := p.cfg.Ledger.status(d.Span)
@@ -156,7 +155,7 @@ func (p *pass) run(ctx context.Context) (result passResult) {
 		if x.complete {
 			result.complete++
 		} else {
-			incomplete = append(incomplete, uint64(d.ID))
+			missed.add(&x)
 		}
 		delete(p.attempts, d.ID)
 		if x.differs || !x.majority || p.due(r, &d, p.cfg.Ledger.status(d.Span)) {
@@ -169,10 +168,7 @@ func (p *pass) run(ctx context.Context) (result passResult) {
 			return result
 		}
 	}
-	if len(incomplete) > 0 {
-		p.cfg.Logger.Warn("corruption check did not compare every replica of some regions",
-			zap.Int("count", len(incomplete)), zap.Uint64s("regions", incomplete[:min(len(incomplete), namedMax)]))
-	}
+	p.logIncomplete(missed)
 	return result
 }
 

@@ -19,6 +19,7 @@ import (
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/corruption/integrity/integritypb"
 	"braid/cmd/internal/rpc/peercall"
+	"braid/internal/background"
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
 	"braid/mvcc/engine"
@@ -67,6 +68,7 @@ type Config struct {
 	Engine *engine.Engine
 	Order  Order
 	Ledger *Ledger
+	Budget *background.Budget
 	// Log returns the bounds of a region's local log.
 	Log func(pdpb.RegionID) LogBounds
 	// Interval is the age at which a comparison is repeated; zero or less disables that, and those
@@ -89,6 +91,7 @@ type Config struct {
 type Checker struct {
 	cfg        Config
 	scanning   chan struct{} // admits one scan at a time
+	proofs     atomic.Int64  // that scan, or wait for their turn
 	suspects   chan *integritypb.SuspectRequest
 	hashing    regionSet // the local replicas that a comparison is reading
 	turns      turns
@@ -246,7 +249,7 @@ func (c *Checker) announce(ctx context.Context, x *comparison) {
 		if r.Stamp != 0 {
 			outcomes[store] = &integritypb.Outcome{
 				StartKey: x.region.Span.Start, EndKey: x.region.Span.End, Stamp: r.Stamp,
-				Trust: x.earned(store), Difference: difference, Unanimous: x.unanimous(),
+				Trust: x.earned(store), Difference: difference, Unanimous: x.unanimous(), ForMove: x.leaver != 0,
 			}
 		}
 	}
@@ -258,10 +261,11 @@ func (c *Checker) announce(ctx context.Context, x *comparison) {
 	}
 }
 
-// record also has the stored key counts checked. They are local, so no hash covers them.
+// record also has the stored key counts checked. They are local, so no hash covers them. A move leaves that to the
+// next comparison, since its new replica has just counted its keys.
 func (c *Checker) record(_ context.Context, o *integritypb.Outcome) (peercall.None, error) {
 	span := spanOf(o.StartKey, o.EndKey)
-	if o.Unanimous {
+	if o.Unanimous && !o.ForMove {
 		c.cfg.Engine.Counts().Audit(span)
 	}
 	return peercall.None{}, c.cfg.Ledger.record(o, time.Now())

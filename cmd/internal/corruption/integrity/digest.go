@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/corruption/integrity/integritypb"
+	"braid/internal/background"
 	"braid/internal/raftid"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -22,8 +23,6 @@ const (
 	waitMax = 5 * time.Second
 	// digestTimeout ends the wait for a replica whose disk hangs.
 	digestTimeout = time.Hour
-	// pauseMax bounds the rest after a chunk, which otherwise lasts as long as the chunk took.
-	pauseMax = 50 * time.Millisecond
 	// A replica is far slower than the others once it has taken slowFactor times as long, plus slowPauses RetryPauses.
 	slowFactor, slowPauses = 4, 3
 )
@@ -72,7 +71,11 @@ func (c *Checker) collect(ctx context.Context, x *comparison) {
 				x.got[r.store], usual = r.digest, time.Since(began)
 			}
 			if len(x.got) >= len(pending) {
-				overdue = time.After(slowFactor*usual + slowPauses*c.cfg.RetryPause - time.Since(began))
+				patience := slowFactor*usual + slowPauses*c.cfg.RetryPause
+				if x.got.heldBack() != "" { // a store with more clients is held back further
+					patience *= slowFactor
+				}
+				overdue = time.After(patience - time.Since(began))
 			}
 		case <-overdue:
 			names := joinNames(pending, c.nameOf)
@@ -150,22 +153,27 @@ func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (r
 	defer c.hashing.add(r.ID())()
 	atRest := len(pos.Prepared) == 0 && r.Stats().Window == 0 && r.Applied().Item == pos.Item
 
+	if req.Cut == 0 { // the repair of a corrupt store waits for this proof, and so for the scan before it
+		c.proofs.Add(1)
+		defer c.proofs.Add(-1)
+	}
 	select {
 	case c.scanning <- struct{}{}:
 		defer func() { <-c.scanning }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	began := time.Now()
-	sum, err := state.Digest(pos.Descriptor.Span, floor, at, func() error {
-		err := task.Sleep(ctx, min(time.Since(began), pauseMax))
-		began = time.Now()
-		return err
+	job := c.cfg.Budget.BeginWith("comparison", func() background.Urgency {
+		if c.proofs.Load() > 0 {
+			return background.Repair
+		}
+		return background.Planned
 	})
+	sum, err := state.Digest(pos.Descriptor.Span, floor, at, func() error { return job.Pause(ctx) })
 	if err != nil {
 		return nil, err
 	}
-	resp.Versions, resp.LastIndex = sum.Versions[:], c.cfg.Log(r.ID()).Last
+	resp.Versions, resp.LastIndex, resp.HeldBack = sum.Versions[:], c.cfg.Log(r.ID()).Last, string(job.HeldBack())
 	if atRest {
 		resp.Records, resp.Item = sum.Records[:], pos.Item
 	}

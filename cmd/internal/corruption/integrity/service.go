@@ -118,7 +118,7 @@ func (s *service) walk(ctx context.Context, rest mvcc.Span, keep raftid.StoreID,
 			repairs = append(repairs, x)
 		}
 		select {
-		case results <- &integritypb.VerifyResponse{Region: result, RegionsLeft: uint64(left)}:
+		case results <- &integritypb.VerifyResponse{Region: result, RegionsLeft: uint64(left), HeldBack: string(x.got.heldBack())}:
 		case <-ctx.Done():
 			return status.FromContextError(ctx.Err()).Err()
 		}

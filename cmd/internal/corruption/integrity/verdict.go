@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"braid/cmd/internal/corruption/integrity/integritypb"
+	"braid/internal/background"
 	"braid/internal/raftid"
 	"braid/pd/pdpb"
 )
@@ -123,6 +124,13 @@ func (got digests) distinct(hashOf func(*integritypb.DigestResponse) string) int
 		hashes[hashOf(r)] = true
 	}
 	return len(hashes)
+}
+
+func (got digests) heldBack() (cause background.Cause) {
+	for _, r := range got {
+		cause = cause.Worse(background.Cause(r.HeldBack))
+	}
+	return cause
 }
 
 // recordsComparable reports whether all replicas were at rest after the same item.

@@ -346,6 +346,7 @@ type CopyProgress struct {
 	Balanced       bool                   `protobuf:"varint,5,opt,name=balanced,proto3" json:"balanced,omitempty"`                                      // nothing is left, all stores are up, and each is near its share
 	Nonvoting      uint64                 `protobuf:"varint,6,opt,name=nonvoting,proto3" json:"nonvoting,omitempty"`                                    // replicas that have been copied and have yet to become voters; seconds_left includes them
 	EmptyStores    uint64                 `protobuf:"varint,7,opt,name=empty_stores,json=emptyStores,proto3" json:"empty_stores,omitempty"`             // if balanced: those without a replica, because there is too little data to spread
+	HeldBack       string                 `protobuf:"bytes,8,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`                       // why a store slows its background work down, if one does
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -427,6 +428,13 @@ func (x *CopyProgress) GetEmptyStores() uint64 {
 		return x.EmptyStores
 	}
 	return 0
+}
+
+func (x *CopyProgress) GetHeldBack() string {
+	if x != nil {
+		return x.HeldBack
+	}
+	return ""
 }
 
 // Backlog is the replicas that remain to be copied. Those that balancing has yet to choose are estimated.
@@ -1314,7 +1322,7 @@ const file_cmd_internal_rpc_adminpb_scheduler_proto_rawDesc = "" +
 	"\x0fregion_replicas\x18\x06 \x01(\rR\x0eregionReplicas\x12*\n" +
 	"\x05waits\x18\a \x03(\v2\x14.braid.admin.v1.WaitR\x05waits\x128\n" +
 	"\bprogress\x18\b \x01(\v2\x1c.braid.admin.v1.CopyProgressR\bprogress\x12'\n" +
-	"\x0fpromoted_stores\x18\t \x03(\x04R\x0epromotedStores\"\x88\x02\n" +
+	"\x0fpromoted_stores\x18\t \x03(\x04R\x0epromotedStores\"\xa5\x02\n" +
 	"\fCopyProgress\x12+\n" +
 	"\x04left\x18\x01 \x01(\v2\x17.braid.admin.v1.BacklogR\x04left\x12!\n" +
 	"\fbytes_copied\x18\x02 \x01(\x04R\vbytesCopied\x12(\n" +
@@ -1322,7 +1330,8 @@ const file_cmd_internal_rpc_adminpb_scheduler_proto_rawDesc = "" +
 	"\fseconds_left\x18\x04 \x01(\x01R\vsecondsLeft\x12\x1a\n" +
 	"\bbalanced\x18\x05 \x01(\bR\bbalanced\x12\x1c\n" +
 	"\tnonvoting\x18\x06 \x01(\x04R\tnonvoting\x12!\n" +
-	"\fempty_stores\x18\a \x01(\x04R\vemptyStores\"7\n" +
+	"\fempty_stores\x18\a \x01(\x04R\vemptyStores\x12\x1b\n" +
+	"\theld_back\x18\b \x01(\tR\bheldBack\"7\n" +
 	"\aBacklog\x12\x16\n" +
 	"\x06copies\x18\x01 \x01(\x04R\x06copies\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"J\n" +

@@ -72,8 +72,8 @@ func (n *Node) startGateway() error {
 		DisableJSON:    cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
 		SnapshotDir: func() string { return scratchDir(n.dataDir, n.cfg) }, SnapshotSpace: n.space.SnapshotBytesMax, DataLost: n.disk.Lost(),
-		RegionReplicas: replicas,
-		LiveBytes:      n.usage.LiveBytes, StoredBytes: n.store.Disk.StoredByAll,
+		RegionReplicas: replicas, Background: n.background,
+		LiveBytes: n.usage.LiveBytes, StoredBytes: n.store.Disk.StoredByAll,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.peers.Self, n.survey, n.usage, n.limits), ConfirmedPages: []string{usage.PagePath},
 		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe, ObserveKey: n.usage.Observe,
 		RoleMethods: roles.Methods(), PrefixMethods: []string{usagepb.Usage_Measure_FullMethodName, limitpb.Limits_List_FullMethodName},
@@ -92,7 +92,7 @@ func (n *Node) startGateway() error {
 				return n.gateway.SetRolesEnabled(ctx, enabled)
 			}})
 			backups := &backup.Server{ClusterID: n.cluster, Source: n.router, Auth: n.users.Settings, Regions: n.oracle.Regions,
-				Replicas: replicas, Deletions: gateway.Deletions(n.watches, n.users), Logger: n.log}
+				Replicas: replicas, Deletions: gateway.Deletions(n.watches, n.users), Budget: n.background, Logger: n.log}
 			backups.Register(s)
 			n.recovery.Register(s)
 			n.repair.Checker().Register(s, n.admin.RegionLeader)

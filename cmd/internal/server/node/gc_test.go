@@ -269,7 +269,7 @@ func TestWayOutOfQuota(t *testing.T) {
 		if !errors.Is(full, rpctypes.ErrNoSpace) {
 			t.Fatal(full)
 		}
-		c.eventually("MVCC GC is urgent near the quota", func() bool { return c.nodes[1].n.store.GC.Urgent() })
+		c.eventually("MVCC GC is urgent near the quota", func() bool { return c.nodes[1].n.store.GC.NeedsSpace() })
 		d, err := cl.Delete(ctx, "", clientv3.WithFromKey())
 		if err != nil {
 			t.Fatal(err)

@@ -44,6 +44,7 @@ import (
 	"braid/cmd/internal/server/usage"
 	"braid/gateway"
 	"braid/gateway/auth"
+	"braid/internal/background"
 	"braid/internal/raftid"
 	"braid/leasesvc"
 	"braid/mvcc/engine"
@@ -70,28 +71,28 @@ type Node struct {
 	memory   resources.Plan
 	cpus     func() float64
 
-	engine    *engine.Engine
-	wal       *wal.Log
-	space     *store.Space
-	dataDir   *dirhandle.Dir
-	disk      *diskwatch.Monitor
-	net       *transport.Transport
-	peers     *peercall.Endpoint
-	raft      *raftstore.Store
-	pacer     raftstore.SnapshotPacer
-	diskMeter store.DiskMeter
-	oracle    *oracle.Oracle
-	users     *auth.Store
-	holds     *fencehold.Holds
-	host      *host.Host
-	store     *store.Store
-	pins      *pin.Service
-	gateway   *gateway.Server
-	watches   *watchsvc.Hub
-	sources   *remote.Service // feeds watches
-	observer  orderObserver   // nil outside tests
-	leases    *leasesvc.Service
-	router    *router.Router
+	engine     *engine.Engine
+	wal        *wal.Log
+	space      *store.Space
+	dataDir    *dirhandle.Dir
+	disk       *diskwatch.Monitor
+	net        *transport.Transport
+	peers      *peercall.Endpoint
+	raft       *raftstore.Store
+	background *background.Budget
+	diskMeter  store.DiskMeter
+	oracle     *oracle.Oracle
+	users      *auth.Store
+	holds      *fencehold.Holds
+	host       *host.Host
+	store      *store.Store
+	pins       *pin.Service
+	gateway    *gateway.Server
+	watches    *watchsvc.Hub
+	sources    *remote.Service // feeds watches
+	observer   orderObserver   // nil outside tests
+	leases     *leasesvc.Service
+	router     *router.Router
 
 	admin      *admin.Server
 	usage      *usage.Service
@@ -180,6 +181,7 @@ func startOnce(ctx context.Context, cfg *config.Config, t tuning) (*Node, error)
 	}
 	n.log = n.logNames.Wrap(cfg.Log())
 	n.planResources()
+	n.background = store.NewBudget(n.cpus, cfg.TimerSlack, n.registry)
 	if err := n.start(ctx); err != nil {
 		if n.repair.Restarting() && !errors.Is(err, repair.ErrRestart) {
 			err = fmt.Errorf("%w: %w", repair.ErrRestart, err)

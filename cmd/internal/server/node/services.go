@@ -45,7 +45,7 @@ func (n *Node) openServices(dial transport.Config) error {
 	}
 	n.raft = raftstore.NewStore(raftstore.StoreConfig{
 		Transport: n.net, TickInterval: n.cfg.HeartbeatInterval(),
-		OnFatal: n.fail, Logger: n.log, SnapshotRate: n.cfg.RegionSnapshotRate, SnapshotPacer: &n.pacer,
+		OnFatal: n.fail, Logger: n.log, SnapshotRate: n.cfg.RegionSnapshotRate,
 		MailboxBytes: int(n.memory.Queue / 2), RetainedBytes: 2 * uint64(n.space.WAL.Status().BufferBytes()),
 	})
 	n.pins = newPins(n.peers, n.tuning.pinTTL, n.log)
@@ -69,6 +69,7 @@ func (n *Node) openServices(dial transport.Config) error {
 		Peers: n.peers, NameOf: n.peering.NameOf, ReadPoint: n.oracle.ReadPoint, Regions: n.oracle.Regions, Sizes: n.engine.Sizes, Patience: n.requestTimeout(),
 		Replica:    func(id pdpb.RegionID) (usage.Replica, bool) { r := n.host.Served(id); return r, r != nil },
 		PermitScan: permitScan,
+		Budget:     n.background,
 	})
 	n.openLeases()
 	n.openMembership()
@@ -187,7 +188,7 @@ func (n *Node) openStore() {
 		Host: n.host, Oracle: n.oracle, Raft: n.raft, WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk,
 		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store, Copies: n.repair.Ledger,
 		CaughtUp:  func() bool { return n.health.CaughtUp() },
-		DiskMeter: &n.diskMeter, Pacer: &n.pacer,
+		DiskMeter: &n.diskMeter, Budget: n.background,
 		Deferred: func() map[uint64]int64 { return backlog(n).TakeDeferred() },
 		Served:   func() gateway.Served { return gatewayTotals(n) },
 		Observe:  n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
@@ -270,7 +271,7 @@ func (n *Node) superviseRepair() {
 		Name: n.cfg.Name, InitialCheck: n.cfg.InitialCorruptCheck(), StepEvery: n.tuning.CollectEvery, RequestTimeout: n.requestTimeout(),
 		Ready: n.store.Ready(), Regions: n.oracle.KnownRegions, Alarms: n.users, Health: n.health,
 		Checks: integrity.Config{
-			Peers: n.peers, Host: n.host, Engine: n.engine, Order: n.oracle, Registry: n.registry, Logger: n.log,
+			Peers: n.peers, Host: n.host, Engine: n.engine, Budget: n.background, Order: n.oracle, Registry: n.registry, Logger: n.log,
 			Interval: n.cfg.CorruptCheckTime, CompactInterval: n.cfg.CompactHashCheckInterval(), RetryPause: n.cfg.ElectionTimeout(),
 			Log: func(id pdpb.RegionID) integrity.LogBounds {
 				group, _ := n.raft.Status(id) // zero if the group does not run

@@ -121,7 +121,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the log cannot be written: %w", err)) },
 		OnSync: func(took time.Duration, records, bytes int) {
 			n.metrics.onSync(took, records, bytes)
-			n.pacer.ObserveSync(time.Now(), took)
+			n.background.ObserveSync(took)
 			n.diskMeter.ObserveSync(took, bytes)
 			n.space.Wrote(bytes)
 		},
@@ -149,7 +149,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 		MemTableBytes: min(n.memTableBytes(), n.space.UnflushedBytesMax()), Space: n.space.Data,
 		TableBytesMax: n.space.Data.Status().TableBytes(), FS: cmp.Or(n.tuning.stateFS, stateDir.EngineFS()),
 		CacheBytes: n.memory.BlockCache, SummaryBytes: n.memory.Summaries, OnCommit: n.metrics.onCommit,
-		MayPace:   func() bool { return !n.space.WAL.Short() }, // only a flush lets the WAL shrink
+		Budget: n.background, LogIsShort: n.space.WAL.Short,
 		OnCorrupt: n.repair.OnDamaged, TolerateCorruption: n.repair.Store.Damaged(),
 		OnFlush: n.host.Flushed,
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },

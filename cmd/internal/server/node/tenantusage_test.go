@@ -16,6 +16,7 @@ import (
 	"braid/cmd/internal/server/limit"
 	"braid/cmd/internal/server/usage"
 	"braid/gateway"
+	"braid/internal/background"
 )
 
 // A tenant sees its own usage and limits and no other's, and pays for its scan.
@@ -61,7 +62,7 @@ func TestTenantUsage(t *testing.T) {
 		t.Errorf("the tenant's limits: %v", listing)
 	}
 	measure := func(ctx context.Context, user, prefix string) (*usageview.View, error) {
-		return usageview.Fetch(ctx, f.clients[user].grpc, usage.Query{Prefix: []byte(prefix)}, patience, func(int64, int64) {})
+		return usageview.Fetch(ctx, f.clients[user].grpc, usage.Query{Prefix: []byte(prefix)}, patience, func(int64, int64) {}, func(background.Cause) {})
 	}
 	for _, prefix := range []string{"", "/t/", "/t/a", "/t/other/"} {
 		_, listed := limit.ListOf(prefix)(ctx, tenant)

@@ -26,7 +26,10 @@ func (s *Store) connect() {
 		ElectionTimeout: c.DownAfter, Go: c.Peers.Tasks.Go, Regions: c.Oracle.Regions, Avoid: c.Network.Avoid,
 	})
 	for method, handler := range s.server.Handlers() {
-		c.Network.HandleCall(transport.Method(method), handler)
+		c.Network.HandleCall(transport.Method(method), func(ctx context.Context, from raftid.StoreID, payload []byte, reply func([]byte, error)) {
+			s.forwarded.Add(1)
+			handler(ctx, from, payload, reply)
+		})
 	}
 	c.Network.OnDown(s.server.StoreDown)
 }

@@ -15,6 +15,7 @@ import (
 	"braid/cmd/internal/rpc/oracle"
 	"braid/cmd/internal/rpc/peercall"
 	"braid/gateway"
+	"braid/internal/background"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/raftstore"
@@ -72,8 +73,7 @@ type Config struct {
 	CaughtUp func() bool
 	// DiskMeter observes the syncs of WAL.
 	DiskMeter *DiskMeter
-	// Pacer is that of Raft, and is told how much CPU the store uses.
-	Pacer *raftstore.SnapshotPacer
+	Budget    *background.Budget
 	// Deferred takes the change in the writes that wait for each region at the gateway.
 	Deferred func() map[uint64]int64
 	// Served returns the totals of the gateway.

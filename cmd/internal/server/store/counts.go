@@ -45,11 +45,12 @@ func maintainCounts(ctx context.Context, cfg *Config) {
 	}
 }
 
-// scanCounts runs the scans that are due. It takes up to half a core: until it is done, counts scan the same keys.
+// scanCounts runs the scans that are due. They are no routine work: until they are done, counts scan the same keys.
 // It continues after a bucket that it cannot read, and returns the first such failure.
 func scanCounts(ctx context.Context, cfg *Config) (unreadable, err error) {
 	began := time.Now()
 	var total int64
+	pacer := cfg.Budget.Begin("key-counts")
 	var spans []mvcc.Span
 	var listed time.Time
 	for logged := began; ; {
@@ -68,7 +69,6 @@ func scanCounts(ctx context.Context, cfg *Config) (unreadable, err error) {
 			}
 			return unreadable, nil
 		}
-		jobBegan := time.Now()
 		scanned, err := job.Run()
 		if errors.Is(err, storedcount.ErrUnreadable) {
 			unreadable = cmp.Or(unreadable, err)
@@ -80,7 +80,7 @@ func scanCounts(ctx context.Context, cfg *Config) (unreadable, err error) {
 			logged = time.Now()
 			cfg.Logger.Info("building the stored key counts", zap.Int64("scanned-keys", total), zap.Int64("live-keys", cfg.Engine.LiveKeys()))
 		}
-		if err := task.Sleep(ctx, time.Since(jobBegan)); err != nil {
+		if err := pacer.Pause(ctx); err != nil {
 			return unreadable, err
 		}
 	}

@@ -28,6 +28,12 @@ func (s *Store) discardLoop(ctx context.Context, reclaim *time.Timer) {
 		if s.cfg.Peers.Table().IsRemoved(s.cfg.Peers.Self) {
 			return
 		}
+		if s.cfg.Host.Discarding() {
+			if err := s.cfg.Engine.PrepareFlush(); err != nil {
+				s.cfg.Fail(err)
+				return
+			}
+		}
 		dropped, err := s.cfg.Host.Discard()
 		if err != nil {
 			s.cfg.Fail(err)

@@ -8,17 +8,15 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/base/task"
+	"braid/internal/background"
 	"braid/mvcc"
 	"braid/mvcc/engine"
-	"braid/region/host"
 )
 
 // Collector runs MVCC GC and returns disk space.
 type Collector struct {
 	cfg      *Config
 	disk     *Disk
-	waiters  atomic.Int64 // requests that wait for MVCC GC
 	reclaims chan reclaimRequest
 	defrags  *defragQueue
 	// behind is the time.Duration for which collections have followed each other without a rest.
@@ -73,16 +71,18 @@ func (c *Collector) collectLoop(ctx context.Context, wake <-chan struct{}) {
 	}
 }
 
-// Pacer pauses after each chunk for as long as host.GCPace says. It ends the collection if the
+// Pacer pauses after each chunk, within the background budget. It ends the collection if the
 // disk blocks the engine: further deletions would take the space that an LSM compaction needs, and then stop all writes.
 // Waiting instead would keep the spans held, so a replica that moves away could not free its data.
 func (c *Collector) Pacer(ctx context.Context) func() error {
-	start := time.Now()
+	start, floor := time.Now(), c.cfg.Oracle.Mark().Floor
+	job := c.cfg.Budget.BeginWith("mvcc-gc", func() background.Urgency {
+		return gcUrgency(c.NeedsSpace(), time.Duration(c.behind.Load()), time.Since(start), c.cfg.Oracle.Mark().Floor > floor)
+	})
 	began := start
 	return func() error {
-		took := time.Since(began)
-		c.cfg.Metrics.CompactionChunkMillis.Observe(1000 * took.Seconds())
-		err := task.Sleep(ctx, host.GCPace{CPUs: c.cfg.CPUs()}.Pause(took, time.Duration(c.behind.Load())+time.Since(start), c.Urgent()))
+		c.cfg.Metrics.CompactionChunkMillis.Observe(1000 * time.Since(began).Seconds())
+		err := job.Pause(ctx)
 		if err == nil && c.disk.outOfSpace() {
 			err = engine.ErrNoRoom
 		}
@@ -91,10 +91,22 @@ func (c *Collector) Pacer(ctx context.Context) func() error {
 	}
 }
 
-// Urgent reports whether a client waits for MVCC GC, or a slow one could end in NOSPACE.
-func (c *Collector) Urgent() bool {
+// gcBehindMax bounds the garbage that a sustained load piles up while MVCC GC is held back.
+const gcBehindMax = 15 * time.Second
+
+// gcUrgency takes the time of the collections that this one has followed without a rest, its own time so far, and
+// whether a later compaction waits for it. One large collection stays within the budget, however long it takes.
+func gcUrgency(needsSpace bool, earlier, running time.Duration, overtaken bool) background.Urgency {
+	if needsSpace || overtaken && earlier+running > gcBehindMax {
+		return background.Urgent
+	}
+	return background.Planned
+}
+
+// NeedsSpace reports whether a slow collection could end in NOSPACE.
+func (c *Collector) NeedsSpace() bool {
 	quota := c.cfg.QuotaBytes
-	return c.waiters.Load() > 0 || c.cfg.Space.Data.Short() || quota > 0 && c.cfg.Engine.LogicalBytes() > quota/2
+	return c.cfg.Space.Data.Short() || quota > 0 && c.cfg.Engine.LogicalBytes() > quota/4*3
 }
 
 // Scrubbed waits until all local replicas are collected through rev, for a physical compaction. It does not wait
@@ -118,8 +130,6 @@ const scrubPatience = 2 * time.Second
 // awaitCollected waits up to patience for watchers that still read the history.
 func (c *Collector) awaitCollected(ctx context.Context, rev mvcc.Revision, patience time.Duration) error {
 	c.cfg.Pins.AwaitWatchers(ctx, rev, patience)
-	c.waiters.Add(1)
-	defer c.waiters.Add(-1)
 	if rev = c.cfg.Pins.UrgentLimit(ctx, rev); ctx.Err() != nil {
 		return ctx.Err()
 	}

@@ -54,7 +54,7 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 		Requests:       float32(float64(served.Requests-s.served.Requests) / elapsed.Seconds()),
 		WatchResponses: float32(float64(served.WatchResponses-s.served.WatchResponses) / elapsed.Seconds()),
 	}
-	stats.LastChoice = s.standing.report()
+	stats.LastChoice, stats.HeldBack = s.standing.report(), string(s.cfg.Budget.HeldBack())
 	s.sampled, s.cpu, s.served = now, cpu, served
 	return stats, nil
 }

@@ -9,25 +9,20 @@ import (
 
 	"braid/cmd/internal/base/task"
 	"braid/mvcc/engine"
-	"braid/region/host"
 )
 
-const (
-	// migrationRateMax, in bytes per second, leaves the disk to the WAL on a machine with CPU to spare.
-	migrationRateMax  = 32 << 20
-	migrationLogEvery = 30 * time.Second
-)
+const migrationLogEvery = 30 * time.Second
 
-// migrate rewrites the records that the engine still has in format 2, with the share of the CPU that MVCC GC begins with.
+// migrate rewrites the records that the engine still has in format 2, within the background budget.
 func migrate(ctx context.Context, cfg *Config) {
 	e, log := cfg.Engine, cfg.Logger
 	began := time.Now()
 	var total int64
+	job := cfg.Budget.Begin("migration")
 	for logged := began; e.Migrated() < 1; {
-		stepBegan := time.Now()
 		rewritten, err := e.Migrate()
 		total += rewritten
-		pause := max(host.GCPace{CPUs: cfg.CPUs()}.Pause(time.Since(stepBegan), 0, false), time.Duration(rewritten)*time.Second/migrationRateMax)
+		var pause time.Duration
 		switch {
 		case errors.Is(err, engine.ErrBusy), errors.Is(err, engine.ErrNoRoom):
 			pause = cfg.CollectEvery
@@ -39,7 +34,7 @@ func migrate(ctx context.Context, cfg *Config) {
 			logged = time.Now()
 			log.Info("migrating the engine format", zap.Int("percent", int(100*e.Migrated())), zap.Int64("rewritten-bytes", total), zap.NamedError("paused", err))
 		}
-		if task.Sleep(ctx, pause) != nil {
+		if job.Pause(ctx) != nil || task.Sleep(ctx, pause) != nil {
 			return
 		}
 	}

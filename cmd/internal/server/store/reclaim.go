@@ -87,7 +87,7 @@ func (c *Collector) reclaimAll(ctx context.Context) error {
 
 // trimWAL flushes, so that the groups can truncate their logs (D6), and then shrinks the files.
 func (c *Collector) trimWAL(ctx context.Context) error {
-	if err := c.cfg.Engine.Flush(); err != nil {
+	if err := errors.Join(c.cfg.Engine.PrepareFlush(), c.cfg.Engine.Flush()); err != nil {
 		return err
 	}
 	c.cfg.Host.Flushed()
@@ -157,7 +157,7 @@ func (c *Collector) inReclaimLoop(ctx context.Context, run func(context.Context)
 // reclaiming runs a client's request to free space, and fails it if the disk is too full for that.
 func (c *Collector) reclaiming(ctx context.Context, run func(context.Context) error) error {
 	defer c.cfg.Space.Data.BeginReclaim()()
-	defer c.cfg.Engine.Hurry()()
+	defer c.cfg.Engine.Expedite()()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	c.cfg.Peers.Tasks.Go(func(context.Context) {

@@ -11,7 +11,6 @@ import (
 	"braid/internal/raftid"
 	"braid/pd/pdpb/statspb"
 	"braid/pd/placement"
-	"braid/raftstore"
 	"braid/raftstore/standing"
 	"braid/raftstore/transport"
 )
@@ -19,6 +18,9 @@ import (
 // undoneFor is how long a metric shows that a transfer to this member was undone. That leaves the operator who made the
 // transfer time to run the doctor.
 const undoneFor = 10 * time.Minute
+
+// saturatedCPU is the share of its processors from which a store counts as limited by them.
+const saturatedCPU = 0.8
 
 // Standing gives a standing.Judge the facts of its node, and reports the verdict. It is safe for concurrent use.
 type Standing struct {
@@ -120,8 +122,7 @@ func (s *Standing) gather() standing.Facts {
 		})
 	}
 	s.sampled, s.cpu, s.paths = now, cpu, paths
-	s.cfg.Pacer.ObserveCPU(f.CPU)
-	s.shortOfCPU.Store(f.CPU >= raftstore.SaturatedCPU)
+	s.shortOfCPU.Store(f.CPU >= saturatedCPU)
 	return f
 }
 

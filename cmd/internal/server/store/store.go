@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"braid/cmd/internal/base/task"
@@ -24,6 +25,9 @@ type Store struct {
 	ready    chan struct{}
 	nowReady func()
 	wakeups  [host.NumTasks]chan struct{}
+	// forwarded counts the requests of other stores to the local replicas.
+	forwarded atomic.Int64
+	ending    atomic.Bool // Run waits for its goroutines
 }
 
 // New returns a store without running replicas, which the caller must close.
@@ -52,11 +56,13 @@ func (s *Store) Start() error {
 		return err
 	}
 	s.cfg.Space.Data.Maintain(s.Disk.sizes())
+	s.cfg.Budget.Follow(s.demand)
 	return nil
 }
 
 // Run does the store's background work until ctx ends.
 func (s *Store) Run(ctx context.Context) {
+	context.AfterFunc(ctx, func() { s.ending.Store(true) })
 	reclaim := time.NewTimer(reclaimDelay) // a restart may have interrupted it
 	defer reclaim.Stop()
 	var wg sync.WaitGroup

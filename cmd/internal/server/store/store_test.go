@@ -23,7 +23,6 @@ import (
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
-	"braid/raftstore"
 	"braid/region/host"
 	"braid/router"
 )
@@ -60,7 +59,6 @@ func newFixture(t *testing.T, mode pdpb.Mode, clusterID uint64, dir string) *fix
 	tuning.GCGrace, tuning.CollectEvery = time.Millisecond, 5*time.Millisecond
 	f.Store = New(Config{
 		CaughtUp: func() bool { return true },
-		Pacer:    &raftstore.SnapshotPacer{},
 		DataDir:  dir, ClusterID: clusterID, Starts: 1, Memory: resources.Budget{Bytes: 1 << 30}.Plan(0, 1<<20), CPUs: func() float64 { return 1 },
 		Tick: 10 * time.Millisecond, ElectionTicks: oc.ElectionTicks, DownAfter: oc.DownAfter, RequestTimeout: oc.RequestTimeout, Tuning: tuning,
 		Host: oc.Host, Oracle: o, Raft: oc.Raft, WAL: oc.WAL, Engine: eng, Space: space, Stalls: diskwatch.New(time.Minute, oc.Logger),

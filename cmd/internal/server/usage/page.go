@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/server/usage/usagepb"
+	"braid/internal/background"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
@@ -16,7 +17,8 @@ const (
 	// A version costs one unit and one for each 64 bytes of its key, so a response has at most about 1 MiB of names.
 	pageUnits, yieldUnits = 16384, 256
 	pageUnitBytes         = 64
-	pageTime              = 20 * time.Millisecond
+	// A page is one slice of the background budget while that holds work back.
+	pageTime, heldPageTime = 20 * time.Millisecond, 2 * time.Millisecond
 )
 
 var errNotOwner = errors.New("it has no replica of the range")
@@ -30,16 +32,31 @@ func (s *Service) page(ctx context.Context, req *usagepb.PageRequest) (*usagepb.
 	if err := r.AwaitCut(ctx, pdpb.Cut(req.Cut)); err != nil {
 		return nil, err
 	}
+	p, job, err := s.readPage(r, req)
+	if err != nil {
+		return nil, err
+	}
+	err = job.Pause(ctx)
+	p.HeldBack = string(job.HeldBack())
+	return p, err
+}
+
+// readPage returns the job that has yet to pay for the page.
+func (s *Service) readPage(r Replica, req *usagepb.PageRequest) (*usagepb.Page, *background.Job, error) {
 	s.reading.Lock()
 	defer s.reading.Unlock()
+	job, limit := s.cfg.Budget.Begin("usage"), pageTime
+	if job.HeldBack() != "" {
+		limit = heldPageTime
+	}
 	span, q, began := mvcc.Span{Start: req.Start, End: req.End}, req.Query, time.Now()
 	if !r.Owns(span) {
-		return nil, errNotOwner
+		return nil, nil, errNotOwner
 	}
 	p, row, units, yieldAt := &usagepb.Page{Inner: &usagepb.Report{Rest: &usagepb.Row{}, Order: q.Order}}, &usagepb.Row{}, 0, yieldUnits
 	err := s.cfg.Sizes(span, mvcc.Revision(req.From), q.LiveOnly, func(v *mvcc.Version, size int64, live bool) bool {
 		if units >= yieldAt {
-			if yieldAt = units + yieldUnits; units >= pageUnits || time.Since(began) > pageTime {
+			if yieldAt = units + yieldUnits; units >= pageUnits || time.Since(began) > limit {
 				if p.NextKey = bytes.Clone(v.Key); !live {
 					p.NextRevision = int64(v.Mod)
 				}
@@ -65,9 +82,9 @@ func (s *Service) page(ctx context.Context, req *usagepb.PageRequest) (*usagepb.
 		return true
 	})
 	if !r.Owns(span) { // it may have been discarded during the read (X4)
-		return nil, errNotOwner
+		return nil, nil, errNotOwner
 	}
 	p.Bytes = int64(units) * pageUnitBytes
 	p.Nanoseconds = int64(time.Since(began))
-	return p, err
+	return p, job, err
 }

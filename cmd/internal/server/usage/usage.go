@@ -24,6 +24,7 @@ import (
 	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/usage/usagepb"
 	"braid/gateway"
+	"braid/internal/background"
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
 	"braid/mvcc"
@@ -64,6 +65,7 @@ type Config struct {
 	Patience time.Duration
 	// PermitScan is gateway.Server.PermitScan.
 	PermitScan func(ctx context.Context, prefix []byte) (*gateway.Scan, error)
+	Budget     *background.Budget // optional
 }
 
 // Service is safe for concurrent use.
@@ -279,6 +281,7 @@ func (c *scan) walk(ctx context.Context, span mvcc.Span) (edges []*usagepb.Row, 
 				r.Order = usagepb.Order_SIZE
 			}
 			r.DirectBytes += p.Inner.DirectBytes
+			c.progress.HeldBack = p.HeldBack
 			r.RestChildren, c.progress.Keys = r.RestChildren+p.Inner.RestChildren, c.progress.Keys+p.Keys
 			if c.Share > 0 {
 				pause = time.Duration(float64(p.Nanoseconds) * (1/c.Share - 1))

@@ -223,6 +223,7 @@ type DigestResponse struct {
 	// Releases before 0.9 send neither. The stamp identifies the copy that was hashed, and is never zero.
 	Trust         Trust  `protobuf:"varint,6,opt,name=trust,proto3,enum=braid.integrity.v1.Trust" json:"trust,omitempty"`
 	Stamp         uint64 `protobuf:"varint,7,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	HeldBack      string `protobuf:"bytes,8,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"` // why the background budget has slowed the hash down, if it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -304,6 +305,13 @@ func (x *DigestResponse) GetStamp() uint64 {
 		return x.Stamp
 	}
 	return 0
+}
+
+func (x *DigestResponse) GetHeldBack() string {
+	if x != nil {
+		return x.HeldBack
+	}
+	return ""
 }
 
 // PDDigest has the hashes of one copy of PD's state, each with the position at which it last changed.
@@ -480,7 +488,8 @@ type Outcome struct {
 	Stamp         uint64                 `protobuf:"varint,3,opt,name=stamp,proto3" json:"stamp,omitempty"`                               // from the replica's response
 	Trust         Trust                  `protobuf:"varint,4,opt,name=trust,proto3,enum=braid.integrity.v1.Trust" json:"trust,omitempty"` // that the replica has earned
 	Difference    string                 `protobuf:"bytes,5,opt,name=difference,proto3" json:"difference,omitempty"`
-	Unanimous     bool                   `protobuf:"varint,6,opt,name=unanimous,proto3" json:"unanimous,omitempty"` // every voter gave a hash, and no replica differs
+	Unanimous     bool                   `protobuf:"varint,6,opt,name=unanimous,proto3" json:"unanimous,omitempty"`            // every voter gave a hash, and no replica differs
+	ForMove       bool                   `protobuf:"varint,7,opt,name=for_move,json=forMove,proto3" json:"for_move,omitempty"` // the comparison preceded a voter's demotion
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -553,6 +562,13 @@ func (x *Outcome) GetDifference() string {
 func (x *Outcome) GetUnanimous() bool {
 	if x != nil {
 		return x.Unanimous
+	}
+	return false
+}
+
+func (x *Outcome) GetForMove() bool {
+	if x != nil {
+		return x.ForMove
 	}
 	return false
 }
@@ -834,7 +850,8 @@ type VerifyResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Region        *RegionResult          `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
 	RegionsLeft   uint64                 `protobuf:"varint,2,opt,name=regions_left,json=regionsLeft,proto3" json:"regions_left,omitempty"`
-	Pd            *RegionResult          `protobuf:"bytes,3,opt,name=pd,proto3" json:"pd,omitempty"` // the comparison of PD's state, in a response of its own; release 0.9 sends none
+	Pd            *RegionResult          `protobuf:"bytes,3,opt,name=pd,proto3" json:"pd,omitempty"`                             // the comparison of PD's state, in a response of its own; release 0.9 sends none
+	HeldBack      string                 `protobuf:"bytes,4,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"` // as in DigestResponse, for any replica of the region
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -888,6 +905,13 @@ func (x *VerifyResponse) GetPd() *RegionResult {
 		return x.Pd
 	}
 	return nil
+}
+
+func (x *VerifyResponse) GetHeldBack() string {
+	if x != nil {
+		return x.HeldBack
+	}
+	return ""
 }
 
 type RegionResult struct {
@@ -1077,7 +1101,7 @@ const file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDesc
 	"\x03cut\x18\x03 \x01(\x04R\x03cut\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12)\n" +
 	"\x10compact_revision\x18\x05 \x01(\x03R\x0fcompactRevision\x12\x1b\n" +
-	"\tskip_scan\x18\x06 \x01(\bR\bskipScan\"\xfc\x01\n" +
+	"\tskip_scan\x18\x06 \x01(\bR\bskipScan\"\x99\x02\n" +
 	"\x0eDigestResponse\x12\x1a\n" +
 	"\bversions\x18\x01 \x01(\fR\bversions\x12\x18\n" +
 	"\arecords\x18\x02 \x01(\fR\arecords\x12\x12\n" +
@@ -1086,7 +1110,8 @@ const file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDesc
 	"\n" +
 	"last_index\x18\x05 \x01(\x04R\tlastIndex\x12/\n" +
 	"\x05trust\x18\x06 \x01(\x0e2\x19.braid.integrity.v1.TrustR\x05trust\x12\x14\n" +
-	"\x05stamp\x18\a \x01(\x04R\x05stampB\x10\n" +
+	"\x05stamp\x18\a \x01(\x04R\x05stamp\x12\x1b\n" +
+	"\theld_back\x18\b \x01(\tR\bheldBackB\x10\n" +
 	"\x0e_applied_index\"t\n" +
 	"\bPDDigest\x12\x14\n" +
 	"\x05fence\x18\x01 \x01(\x04R\x05fence\x12\x1a\n" +
@@ -1097,7 +1122,7 @@ const file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDesc
 	"\x06copies\x18\x01 \x03(\v2\x1c.braid.integrity.v1.PDDigestR\x06copies\"<\n" +
 	"\x0eSuspectRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x12\n" +
-	"\x04keep\x18\x02 \x01(\x04R\x04keep\"\xc4\x01\n" +
+	"\x04keep\x18\x02 \x01(\x04R\x04keep\"\xdf\x01\n" +
 	"\aOutcome\x12\x1b\n" +
 	"\tstart_key\x18\x01 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x02 \x01(\fR\x06endKey\x12\x14\n" +
@@ -1106,7 +1131,8 @@ const file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDesc
 	"\n" +
 	"difference\x18\x05 \x01(\tR\n" +
 	"difference\x12\x1c\n" +
-	"\tunanimous\x18\x06 \x01(\bR\tunanimous\"#\n" +
+	"\tunanimous\x18\x06 \x01(\bR\tunanimous\x12\x19\n" +
+	"\bfor_move\x18\a \x01(\bR\aforMove\"#\n" +
 	"\vTurnRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\x04R\x05store\"&\n" +
 	"\fTurnResponse\x12\x16\n" +
@@ -1124,11 +1150,12 @@ const file_cmd_internal_corruption_integrity_integritypb_integrity_proto_rawDesc
 	"\rVerifyRequest\x12\x1b\n" +
 	"\tstart_key\x18\x01 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x02 \x01(\fR\x06endKey\x12\x12\n" +
-	"\x04keep\x18\x03 \x01(\tR\x04keep\"\x9f\x01\n" +
+	"\x04keep\x18\x03 \x01(\tR\x04keep\"\xbc\x01\n" +
 	"\x0eVerifyResponse\x128\n" +
 	"\x06region\x18\x01 \x01(\v2 .braid.integrity.v1.RegionResultR\x06region\x12!\n" +
 	"\fregions_left\x18\x02 \x01(\x04R\vregionsLeft\x120\n" +
-	"\x02pd\x18\x03 \x01(\v2 .braid.integrity.v1.RegionResultR\x02pd\"\xe5\x02\n" +
+	"\x02pd\x18\x03 \x01(\v2 .braid.integrity.v1.RegionResultR\x02pd\x12\x1b\n" +
+	"\theld_back\x18\x04 \x01(\tR\bheldBack\"\xe5\x02\n" +
 	"\fRegionResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +

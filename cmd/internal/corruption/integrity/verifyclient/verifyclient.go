@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/corruption/integrity/integritypb"
+	"braid/internal/background"
 	"braid/mvcc"
 )
 
@@ -73,6 +74,7 @@ type Options struct {
 	Keep     string        // the member whose data is right, if any
 	Silence  time.Duration // for which the node may send nothing
 	Progress func(done, total int64)
+	HeldBack func(background.Cause) // optional
 }
 
 // Continue compares the rest, until ctx ends. After an error, another node can continue.
@@ -92,6 +94,9 @@ func (r *Report) Continue(ctx context.Context, conn grpc.ClientConnInterface, o 
 			r.PD = new(regionOf(resp.Pd))
 		}
 		if resp.GetRegion() != nil {
+			if o.HeldBack != nil {
+				o.HeldBack(background.Cause(resp.HeldBack))
+			}
 			r.add(resp.Region)
 			total = int64(len(r.Regions)) + int64(resp.RegionsLeft)
 		}

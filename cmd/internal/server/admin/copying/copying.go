@@ -8,6 +8,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"braid/cmd/internal/rpc/adminpb"
+	"braid/internal/background"
 )
 
 // Progress is the JSON form of the scheduler's progress.
@@ -18,6 +19,7 @@ type Progress struct {
 	BytesPerSecond float64 `json:"bytesPerSecond"`
 	SecondsLeft    float64 `json:"secondsLeft,omitempty"` // unless it is unknown
 	Balanced       bool    `json:"balanced"`
+	HeldBack       string  `json:"heldBack,omitempty"`
 	Summary        string  `json:"summary"`
 }
 
@@ -26,7 +28,7 @@ func From(p *adminpb.CopyProgress) *Progress {
 	if p == nil {
 		return nil
 	}
-	return &Progress{p.Left.GetCopies(), p.Left.GetBytes(), p.BytesCopied, p.BytesPerSecond, p.SecondsLeft, p.Balanced, summary(p)}
+	return &Progress{p.Left.GetCopies(), p.Left.GetBytes(), p.BytesCopied, p.BytesPerSecond, p.SecondsLeft, p.Balanced, p.HeldBack, summary(p)}
 }
 
 // Line returns the summary with a newline, or "" for nil.
@@ -38,6 +40,13 @@ func Line(p *adminpb.CopyProgress) string {
 }
 
 func summary(p *adminpb.CopyProgress) string {
+	if p.HeldBack == "" {
+		return advance(p)
+	}
+	return advance(p) + "; " + background.Cause(p.HeldBack).Describe()
+}
+
+func advance(p *adminpb.CopyProgress) string {
 	switch {
 	case p.Balanced && p.EmptyStores > 0:
 		return fmt.Sprintf("no replicas are being copied; balancing is complete; there is too little data to spread to the %d empty store(s)", p.EmptyStores)

@@ -12,10 +12,11 @@ import (
 	"braid/cmd/internal/server/limit/limitpb"
 	"braid/cmd/internal/server/usage"
 	"braid/cmd/internal/server/usage/usagepb"
+	"braid/internal/background"
 )
 
 // Fetch asks a node. A scan may outlast ctx: it fails when the node has sent nothing for timeout.
-func Fetch(ctx context.Context, conn *grpc.ClientConn, q usage.Query, timeout time.Duration, progress func(done, total int64)) (*View, error) {
+func Fetch(ctx context.Context, conn *grpc.ClientConn, q usage.Query, timeout time.Duration, progress func(done, total int64), heldBack func(background.Cause)) (*View, error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	watchdog := time.AfterFunc(timeout, cancel)
@@ -24,7 +25,9 @@ func Fetch(ctx context.Context, conn *grpc.ClientConn, q usage.Query, timeout ti
 	stream, err := usagepb.NewUsageClient(conn).Measure(ctx, req, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 	for err == nil {
 		var r *usagepb.Report
-		if r, err = stream.Recv(); err == nil && r.Progress == nil {
+		r, err = stream.Recv()
+		heldBack(background.Cause(r.GetProgress().GetHeldBack()))
+		if err == nil && r.Progress == nil {
 			watchdog.Reset(timeout)
 			v := New(r)
 			v.CheckOrder(q.Order, r)

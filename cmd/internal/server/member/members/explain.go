@@ -123,7 +123,7 @@ func backlogProto(b placement.Backlog) *adminpb.Backlog {
 func progressProto(p placement.Progress) *adminpb.CopyProgress {
 	return &adminpb.CopyProgress{
 		Left: backlogProto(p.Left), BytesCopied: p.Copied, BytesPerSecond: p.BytesPerSecond, SecondsLeft: p.TimeLeft.Seconds(), Balanced: p.Balanced,
-		Nonvoting: uint64(p.Nonvoting), EmptyStores: uint64(p.EmptyStores),
+		Nonvoting: uint64(p.Nonvoting), EmptyStores: uint64(p.EmptyStores), HeldBack: string(p.HeldBack),
 	}
 }
 

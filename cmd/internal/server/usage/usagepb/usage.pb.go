@@ -411,6 +411,7 @@ type Progress struct {
 	RegionsDone   int64                  `protobuf:"varint,1,opt,name=regions_done,json=regionsDone,proto3" json:"regions_done,omitempty"`
 	Regions       int64                  `protobuf:"varint,2,opt,name=regions,proto3" json:"regions,omitempty"`
 	Keys          int64                  `protobuf:"varint,3,opt,name=keys,proto3" json:"keys,omitempty"`
+	HeldBack      string                 `protobuf:"bytes,4,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"` // of the last page
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -464,6 +465,13 @@ func (x *Progress) GetKeys() int64 {
 		return x.Keys
 	}
 	return 0
+}
+
+func (x *Progress) GetHeldBack() string {
+	if x != nil {
+		return x.HeldBack
+	}
+	return ""
 }
 
 type Range struct {
@@ -620,6 +628,7 @@ type Page struct {
 	NextRevision  int64                  `protobuf:"varint,5,opt,name=next_revision,json=nextRevision,proto3" json:"next_revision,omitempty"` // the next request's from
 	Nanoseconds   int64                  `protobuf:"varint,6,opt,name=nanoseconds,proto3" json:"nanoseconds,omitempty"`                       // that the store spent reading
 	Bytes         int64                  `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`                                   // that it read, roughly
+	HeldBack      string                 `protobuf:"bytes,8,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`              // why its budget for background work has delayed the page, if it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -703,6 +712,13 @@ func (x *Page) GetBytes() int64 {
 	return 0
 }
 
+func (x *Page) GetHeldBack() string {
+	if x != nil {
+		return x.HeldBack
+	}
+	return ""
+}
+
 var File_cmd_internal_server_usage_usagepb_usage_proto protoreflect.FileDescriptor
 
 const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
@@ -742,11 +758,12 @@ const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"\fdirect_bytes\x18\t \x01(\x03R\vdirectBytes\x12+\n" +
 	"\x05order\x18\n" +
 	" \x01(\x0e2\x15.braid.usage.v1.OrderR\x05order\x12\x1b\n" +
-	"\thas_units\x18\v \x01(\bR\bhasUnits\"[\n" +
+	"\thas_units\x18\v \x01(\bR\bhasUnits\"x\n" +
 	"\bProgress\x12!\n" +
 	"\fregions_done\x18\x01 \x01(\x03R\vregionsDone\x12\x18\n" +
 	"\aregions\x18\x02 \x01(\x03R\aregions\x12\x12\n" +
-	"\x04keys\x18\x03 \x01(\x03R\x04keys\"E\n" +
+	"\x04keys\x18\x03 \x01(\x03R\x04keys\x12\x1b\n" +
+	"\theld_back\x18\x04 \x01(\tR\bheldBack\"E\n" +
 	"\x05Range\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x14\n" +
@@ -757,7 +774,7 @@ const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"\x03cut\x18\x03 \x01(\x04R\x03cut\x12\x14\n" +
 	"\x05start\x18\x04 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x05 \x01(\fR\x03end\x12\x12\n" +
-	"\x04from\x18\x06 \x01(\x03R\x04from\"\xeb\x01\n" +
+	"\x04from\x18\x06 \x01(\x03R\x04from\"\x88\x02\n" +
 	"\x04Page\x12)\n" +
 	"\x05edges\x18\x01 \x03(\v2\x13.braid.usage.v1.RowR\x05edges\x12,\n" +
 	"\x05inner\x18\x02 \x01(\v2\x16.braid.usage.v1.ReportR\x05inner\x12\x12\n" +
@@ -765,7 +782,8 @@ const file_cmd_internal_server_usage_usagepb_usage_proto_rawDesc = "" +
 	"\bnext_key\x18\x04 \x01(\fR\anextKey\x12#\n" +
 	"\rnext_revision\x18\x05 \x01(\x03R\fnextRevision\x12 \n" +
 	"\vnanoseconds\x18\x06 \x01(\x03R\vnanoseconds\x12\x14\n" +
-	"\x05bytes\x18\a \x01(\x03R\x05bytes*A\n" +
+	"\x05bytes\x18\a \x01(\x03R\x05bytes\x12\x1b\n" +
+	"\theld_back\x18\b \x01(\tR\bheldBack*A\n" +
 	"\x05Order\x12\b\n" +
 	"\x04SIZE\x10\x00\x12\b\n" +
 	"\x04KEYS\x10\x01\x12\v\n" +

@@ -1,0 +1,91 @@
+package store
+
+import (
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"braid/internal/background"
+	"braid/internal/raftid"
+	"braid/pd/pdpb"
+	"braid/raftstore/standing"
+)
+
+// NewBudget returns a node's budget for background work, and registers its metrics. The store's start makes it follow the clients.
+func NewBudget(cpus func() float64, timerSlack time.Duration, registry prometheus.Registerer) *background.Budget {
+	waited := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "braid_background_wait_seconds_total", Help: "Time for which background work was held back, by its kind and the cause.",
+	}, []string{"work", "cause"})
+	budget := background.New(background.Config{
+		CPUs: cpus, CPUUsed: cpuUsed, TimerSlack: max(timerSlack, 0),
+		OnWait: func(work string, cause background.Cause, took time.Duration) {
+			waited.WithLabelValues(work, string(cause)).Add(took.Seconds())
+		},
+	})
+	registry.MustRegister(waited, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "braid_background_share_cores", Help: "CPU that background work may use while the node has clients.",
+	}, budget.Cores))
+	return budget
+}
+
+func (s *Store) demand() background.Demand {
+	c := s.cfg
+	d := background.Demand{Revision: int64(c.Oracle.Mark().Rev), Requests: c.Served().Requests + s.forwarded.Load(), Urgency: s.urgency()}
+	if pd := c.Oracle.PDReplica(); pd != nil {
+		d.Requests += pd.ReadPoints()
+	}
+	return d
+}
+
+// urgency is the least that the store's background work has. A move off a full disk needs its receiver and the region's
+// other replicas too, so nothing is held back while any member's disk is full.
+func (s *Store) urgency() (u background.Urgency) {
+	c := s.cfg
+	if s.ending.Load() || s.Disk.belowHeadroom() || c.Network.PeerDiskFull() {
+		return background.Urgent
+	}
+	regions := c.Oracle.Regions()
+	if c.Host.Discarding() && slices.ContainsFunc(regions, s.lacksReplica) { // it may be waiting for the span (X3)
+		u = background.Repair
+	}
+	for _, snapshot := range c.Raft.Copies() {
+		if snapshot.Blocks {
+			return background.Urgent
+		}
+		if i := slices.IndexFunc(regions, func(r pdpb.Descriptor) bool { return r.ID == snapshot.Group }); i >= 0 {
+			u = max(u, copyUrgency(&regions[i], snapshot.To, s.votersBeforeLoss(), c.Network.Standing))
+		}
+	}
+	return u
+}
+
+func (s *Store) lacksReplica(region pdpb.Descriptor) bool {
+	_, placed := region.PeerOn(s.cfg.Peers.Self)
+	return placed && s.cfg.Host.Get(region.ID) == nil
+}
+
+// votersBeforeLoss returns the voters below which a region may have lost some. Regions of a cluster that has never
+// removed a member have fewer only because it is still growing.
+func (s *Store) votersBeforeLoss() int {
+	if len(s.cfg.Peers.Table().Removed) == 0 {
+		return 0
+	}
+	return s.cfg.Oracle.Directory().RegionReplicas()
+}
+
+// copyUrgency lets the sender and the receiver of a copy come to the same result, each from what it knows.
+func copyUrgency(region *pdpb.Descriptor, to raftid.ReplicaID, votersBeforeLoss int, standingOf func(raftid.StoreID) standing.Standing) background.Urgency {
+	voters := region.Voters()
+	ready := slices.DeleteFunc(slices.Clone(voters), func(store raftid.StoreID) bool {
+		peer, _ := region.PeerOn(store)
+		return peer.Replica == to || standingOf(store) >= standing.CatchingUp
+	})
+	switch {
+	case len(ready) < raftid.Quorum(len(voters)):
+		return background.Urgent
+	case len(ready) < max(len(voters), votersBeforeLoss):
+		return background.Repair
+	}
+	return background.Planned
+}
