@@ -83,9 +83,10 @@ func (s *statistics) canRelieve(from, to *storeState) bool {
 }
 
 // balancingWaitsFor says what comes before the balancing of replicas, or returns "". Until that is done the stores'
-// shares are not final, so a replica that moved now might have to move again.
+// shares are not final, so a replica that moved now might have to move again. Under pressure that is the
+// lesser cost: members join a saturated cluster slowly, and waiting for the last would put off all relief.
 func (s *statistics) balancingWaitsFor() string {
-	if s.grownTick != 0 && s.tick-s.grownTick < joinTicks {
+	if s.grownTick != 0 && s.tick-s.grownTick < joinTicks && !s.pressed {
 		return "further new members"
 	}
 	if slices.ContainsFunc(s.stores, func(st *storeState) bool { return st.spares && st.staying }) {
