@@ -242,17 +242,18 @@ func (q *callQueue) failIfSuspended() {
 }
 
 // setSilent says whether the peer has fallen silent on connections that still stand, as behind a cut cable or in a process
-// that hangs. Calls that have not been sent fail, and new ones are refused until the peer is heard again.
+// that hangs. New calls are refused until the peer is heard again, and the open ones fail. Only writes that were sent
+// wait for giveUp, because they cannot be repeated elsewhere.
 func (q *callQueue) setSilent(silent bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.silent = silent
 	if silent {
-		q.failUnsent()
+		q.fail(func(c *call) bool { return !c.sent || !c.lingers })
 	}
 }
 
-// giveUp fails the calls that were sent to a silent peer. Their outcomes stay unknown.
+// giveUp fails the writes that were sent to a silent peer. Their outcomes stay unknown.
 func (q *callQueue) giveUp() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -262,21 +263,21 @@ func (q *callQueue) giveUp() {
 }
 
 // failAll ends everything that is in the queue; under the lock.
-func (q *callQueue) failAll() {
-	q.failUnsent()
-	for _, c := range q.open {
-		q.finish(c, nil, &CallError{Sent: true, Err: ErrLost})
-	}
-	q.cancels = nil
-}
+func (q *callQueue) failAll() { q.fail(func(*call) bool { return true }) }
 
-func (q *callQueue) failUnsent() {
+// fail ends the calls that match, which must include all that have not been sent.
+func (q *callQueue) fail(match func(*call) bool) {
 	for _, c := range q.open {
-		if !c.sent {
-			q.finish(c, nil, &CallError{Err: ErrUnavailable})
+		if !match(c) {
+			continue
 		}
+		err := ErrUnavailable
+		if c.sent {
+			err = ErrLost
+		}
+		q.finish(c, nil, &CallError{Sent: c.sent, Err: err})
 	}
-	q.queued, q.bytes = nil, 0
+	q.queued, q.cancels, q.bytes = nil, nil, 0
 	q.linger.release()
 }
 

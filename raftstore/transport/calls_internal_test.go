@@ -23,7 +23,6 @@ func TestSilentPeer(t *testing.T) {
 	}
 	waiting := open()
 	q.setSilent(true)
-	q.giveUp()
 	<-sent.done
 	<-waiting.done
 	if !sent.err.Sent || !errors.Is(sent.err, ErrLost) {

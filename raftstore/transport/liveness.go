@@ -117,7 +117,7 @@ func (p *peer) suspect() {
 	}
 }
 
-// starvedTimeouts is for how many timeouts the calls that were sent to a store await their responses, if a lack of CPU can
+// starvedTimeouts is for how many timeouts the writes that were sent to a store await their responses, if a lack of CPU can
 // explain its silence.
 const starvedTimeouts = 4
 

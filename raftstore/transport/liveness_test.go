@@ -8,7 +8,7 @@ import (
 )
 
 // A write that a starved peer would still answer must not end with an unknown outcome.
-func TestSentCallsOutlastTheSilenceOfABusyPeer(t *testing.T) {
+func TestSentWritesOutlastTheSilenceOfABusyPeer(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		busy, linkOpen bool
@@ -31,8 +31,9 @@ func TestSentCallsOutlastTheSilenceOfABusyPeer(t *testing.T) {
 			if c.linkOpen {
 				p.links.open = 1
 			}
-			sent, unsent := &call{done: make(chan struct{})}, &call{done: make(chan struct{})}
-			if err := p.calls.start(sent); err != nil {
+			newCall := func(write bool) *call { return &call{lingers: write, done: make(chan struct{})} }
+			sent, read, unsent := newCall(true), newCall(false), newCall(true)
+			if err := errors.Join(p.calls.start(sent), p.calls.start(read)); err != nil {
 				t.Fatal(err)
 			}
 			p.calls.take()
@@ -43,8 +44,9 @@ func TestSentCallsOutlastTheSilenceOfABusyPeer(t *testing.T) {
 				if sent.err != nil {
 					t.Fatalf("the sent call has failed after %d looks", looks-1)
 				}
-				if down := p.look(false); down != (looks == tr.looksMax+1) || (unsent.err != nil) != (looks > tr.looksMax) {
-					t.Fatalf("look %d: down is %v, and the unsent call has %v", looks, down, unsent.err)
+				down, missed := p.look(false), looks > tr.looksMax
+				if down != (looks == tr.looksMax+1) || (unsent.err != nil) != missed || (read.err != nil) != missed {
+					t.Fatalf("look %d: down is %v, the unsent write has %v, and the read %v", looks, down, unsent.err, read.err)
 				}
 			}
 			if sent.err == nil || !errors.Is(sent.err, ErrLost) || unsent.err.Sent {
