@@ -218,7 +218,9 @@ func Open(o Options) (*Engine, error) {
 	e.pressure.growing.Store(true)
 	e.unflushed.stride = sampleStride(o.MemTableBytes)
 	e.backlog.memTableBytes = o.MemTableBytes
-	e.backlog.short = func() bool { return e.spaceIsShort() || o.LogIsShort != nil && o.LogIsShort() }
+	e.backlog.pressing = func() bool {
+		return e.pressure.stalls.Load() > 0 || e.spaceIsShort() || o.LogIsShort != nil && o.LogIsShort()
+	}
 	e.notify.init(e.onNotify)
 	e.popt = e.pebbleOptions()
 	db, err := pebble.Open(o.Dir, e.popt)

@@ -54,6 +54,7 @@ func (e *Engine) BeginFlush() error {
 	if _, err := e.db.AsyncFlush(); err != nil {
 		return fmt.Errorf("engine: flush: %w", err)
 	}
+	e.notify.kick() // one more memtable waits
 	return nil
 }
 

@@ -25,7 +25,7 @@ const (
 // writers would be slowed down.
 type backlog struct {
 	memTableBytes int64
-	short         func() bool // of disk space
+	pressing      func() bool // Pebble has stopped writes, or disk space is short
 
 	flushes, compactions waiters
 
@@ -62,7 +62,7 @@ func (b *backlog) beginReclaim() (done func()) {
 }
 
 func (b *backlog) flushUrgency() background.Urgency {
-	if b.lateFlush.Load() || b.stalling.Load() || b.duringFlush.Load() >= b.memTableBytes/4 || b.short() {
+	if b.lateFlush.Load() || b.stalling.Load() || b.duringFlush.Load() >= b.memTableBytes/4 || b.pressing() {
 		return background.Urgent
 	}
 	return b.flushes.urgency()
@@ -73,7 +73,7 @@ func (b *backlog) flushUrgency() background.Urgency {
 func (b *backlog) compactionUrgency() background.Urgency {
 	sublevels, overdueAt := b.sublevels.Load(), b.overdueAt.Load()
 	switch {
-	case sublevels >= l0SublevelsUrgent, sublevels >= l0SublevelsBacklog && (b.fullFlush.Load() || b.lateFlush.Load()), b.short():
+	case sublevels >= l0SublevelsUrgent, sublevels >= l0SublevelsBacklog && (b.fullFlush.Load() || b.lateFlush.Load()), b.pressing():
 		return background.Urgent
 	case sublevels >= l0SublevelsBacklog, overdueAt != 0 && time.Now().UnixNano() >= overdueAt:
 		return max(background.Planned, b.compactions.urgency())

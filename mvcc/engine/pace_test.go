@@ -24,7 +24,7 @@ func TestUrgencyOfFlushesAndCompactions(t *testing.T) {
 			b.beginReclaim()
 			b.overdueAt.Add(-int64(reclaimRoutineMax))
 		}, routine, planned},
-		{"on a short disk", func(b *backlog) { b.short = func() bool { return true } }, urgent, urgent},
+		{"in a stall or on a short disk", func(b *backlog) { b.pressing = func() bool { return true } }, urgent, urgent},
 		{"when a move waits for a flush", func(b *backlog) { b.flushes.planned.Add(1) }, planned, routine},
 		{"when a merge waits for a flush", func(b *backlog) { b.flushes.urgent.Add(1) }, urgent, routine},
 		{"when moves have filled level 0", func(b *backlog) { b.sublevels.Store(l0SublevelsUrgent - 1) }, routine, planned},
@@ -46,7 +46,7 @@ func TestUrgencyOfFlushesAndCompactions(t *testing.T) {
 			b.flushEnded()
 		}, routine, routine},
 	} {
-		b := &backlog{memTableBytes: 1000, short: func() bool { return false }}
+		b := &backlog{memTableBytes: 1000, pressing: func() bool { return false }}
 		c.change(b)
 		if flushes, compactions := b.flushUrgency(), b.compactionUrgency(); flushes != c.flushes || compactions != c.compactions {
 			t.Errorf("%s: flushes have the urgency %d, and LSM compactions %d", c.name, flushes, compactions)

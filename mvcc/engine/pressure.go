@@ -56,6 +56,7 @@ func (p *pressure) stall(begin bool) {
 func (e *Engine) onStallBegin(info pebble.WriteStallBeginInfo) {
 	e.pressure.stallBegan, e.pressure.stallReason = time.Now(), info.Reason
 	e.pressure.stall(true)
+	e.o.Budget.Recheck()
 }
 
 func (e *Engine) onStallEnd() {

@@ -40,9 +40,10 @@ func (m *workMeter) ReadPoint(ctx context.Context) (pdpb.ReadPoint, error) {
 	return m.Oracle.ReadPoint(ctx)
 }
 
-func (m *workMeter) Mark() pdpb.Mark {
+// RegionsVersion is asked once by each search that needs no read point.
+func (m *workMeter) RegionsVersion() uint64 {
 	m.awaited.Add(-1)
-	return m.Oracle.Mark()
+	return m.Oracle.RegionsVersion()
 }
 
 func (m *workMeter) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {

@@ -6,6 +6,7 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/resources"
+	"braid/cmd/internal/server/store"
 	"braid/gateway"
 )
 
@@ -22,6 +23,11 @@ func (n *Node) planResources() {
 	if n.cpus, err = resources.CPUs(); err != nil {
 		n.log.Warn("failed to read the CPU quota", zap.Error(err))
 	}
+	cpus := n.cpus
+	if n.tuning.backgroundCPUs != nil {
+		cpus = n.tuning.backgroundCPUs
+	}
+	n.background = store.NewBudget(cpus, n.cfg.TimerSlack, n.registry)
 	p := n.memory
 	withPlan(n.log, p).Info("memory budget", zap.Float64("cpus", n.cpus()))
 	n.registry.MustRegister(prometheus.NewGaugeFunc(

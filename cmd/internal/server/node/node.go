@@ -181,7 +181,6 @@ func startOnce(ctx context.Context, cfg *config.Config, t tuning) (*Node, error)
 	}
 	n.log = n.logNames.Wrap(cfg.Log())
 	n.planResources()
-	n.background = store.NewBudget(n.cpus, cfg.TimerSlack, n.registry)
 	if err := n.start(ctx); err != nil {
 		if n.repair.Restarting() && !errors.Is(err, repair.ErrRestart) {
 			err = fmt.Errorf("%w: %w", repair.ErrRestart, err)

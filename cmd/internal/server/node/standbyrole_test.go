@@ -32,6 +32,7 @@ func TestStandbyAsBackupRole(t *testing.T) {
 	})
 	c.start(c.nodes...)
 	c.awaitStandby(2)
+	c.eventually("the standby has its source's users", func() bool { return c.nodes[0].n.standby.Report().UsersCurrent })
 
 	conn := c.nodes[0].conn
 	login := mustDo[*pb.AuthenticateResponse](t)(pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "pw"}))

@@ -56,6 +56,8 @@ type tuning struct {
 	bulkKeys, bulkBytes int
 	// getScheduler decides which gets share a read; nil is Go's scheduler.
 	getScheduler router.GetScheduler
+	// backgroundCPUs replaces the cores of which the background budget is a share; may be nil.
+	backgroundCPUs func() float64
 	// scheduler is the policy before flags are applied.
 	scheduler placement.Policy
 	// health replaces the default limits of the health monitor.
