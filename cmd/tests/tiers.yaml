@@ -191,6 +191,11 @@ release:
     remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
     limit: 90m
     lane: kubernetes
+  - name: undo
+    needs: [kubernetes]
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -run 'TestUndoNamespaceDeletion$' ./suites/sharing -enable
+    limit: 30m
+    lane: kubernetes
   - name: systemd
     needs: [debootstrap]
     run: make systemd ARGS='-run TestUpgradeAndRollBack$$'
@@ -402,11 +407,15 @@ long:
       SMALL=1 make kubernetes ARGS=storage
     limit: 2h
 
-  # Admission, authorization and limits
+  # Admission, background work, authorization and limits
   - name: overload
     needs: [root]
     run: make overload
     limit: 45m
+  - name: operations
+    needs: [root]
+    run: make overload ARGS='-operations -release previous'
+    limit: 3h
   - name: production
     needs: [root, program npm, micromamba the applications]
     run: |

@@ -108,7 +108,10 @@ func writeImpacts(out io.Writer, impacts []impact) error {
 		}
 		b.WriteString("\n")
 	}
-	b.WriteString("\nA cell has the p99 of the median and of the worst window against that before, the duration, and in brackets that without clients.\n")
+	b.WriteString("\nA cell has the p99 of the median and of the worst window against the usual one, the duration, and in brackets that without clients.\n")
+	if !slices.ContainsFunc(systems, func(name string) bool { return system{name: name}.isRelease() }) {
+		b.WriteString("The durations are judged only with -release.\n")
+	}
 	_, err := io.WriteString(out, b.String())
 	return err
 }

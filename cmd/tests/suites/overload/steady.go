@@ -163,8 +163,10 @@ func (s *steadyLoad) verify(ctx context.Context) error {
 func (s *steadyLoad) checkEvents() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !slices.IsSorted(s.watched) {
-		return errors.New("the watch got events out of order")
+	for i := 1; i < len(s.watched); i++ {
+		if s.watched[i] <= s.watched[i-1] { // each put has a revision of its own
+			return fmt.Errorf("the watch got revision %d after %d", s.watched[i], s.watched[i-1])
+		}
 	}
 	for _, revision := range s.revisions {
 		if _, found := slices.BinarySearch(s.watched, revision); !found {
