@@ -15,15 +15,17 @@ const (
 	// In each sample, the share is multiplied by fall if clients are delayed, and otherwise by rise.
 	fall, rise = 0.8, 1.03
 	// floor is the part of its CPUs with which background work begins, and which it keeps however busy the node is.
-	// Routine work never gets more than this part of one core.
-	floor = 1.0 / 8
+	// Beside clients that use a third, it makes work take about three times as long as at full speed.
+	floor = 1.0 / 5
+	// routineShare is the part of one core, or of a smaller quota, that a routine job never exceeds.
+	routineShare = 1.0 / 8
 	// A node that uses the part saturated of its CPUs has queues anyway, and growth is its only cure. Its floor is
 	// saturatedFactor times as high, which alone cannot keep a half busy node saturated.
-	saturated, saturatedFactor = 0.9, 3
-	// diskFloor is the cores that work keeps on a slow disk. They copy about 5 MiB a second.
-	diskFloor = 1.0 / 32
+	saturated, saturatedFactor = 0.9, 2
+	// diskFloor is the cores that work keeps on a slow disk. They copy about 8 MiB a second.
+	diskFloor = 1.0 / 20
 	// repairFactor times the floor is half of the CPUs, which is about what an unpaced copy gets beside clients.
-	repairFactor = 4
+	repairFactor = 2.5
 	// forgetAfter is the time without work after which the share returns to the floor.
 	forgetAfter = 5 * time.Second
 )
@@ -125,7 +127,7 @@ func (s *share) charge(now, worked, cpuUsed time.Duration, u Urgency) time.Durat
 	s.paid += cost
 	wait := s.paid - now
 	if u == Routine {
-		return max(wait, at(worked, floor*min(s.cpus, 1))-worked)
+		return max(wait, at(worked, routineShare*min(s.cpus, 1))-worked)
 	}
 	if wait > 0 && cost > atShare {
 		s.seen.busy = true

@@ -64,17 +64,17 @@ func TestShareSettles(t *testing.T) {
 	}{
 		{"few clients", 0.25, 0.025, Planned, 0, 0, 0.125, CPU},
 		{"clients use a third", 0.3, 0.1, Planned, 0, 0, 0.08, CPU},
-		{"clients use two thirds", 0.3, 0.2, Planned, 0, 0, 0.0375, CPU},
-		{"saturated", 0.25, 0.25, Planned, 0, 0, 0.094, CPU},
+		{"clients use two thirds", 0.3, 0.2, Planned, 0, 0, 0.06, CPU},
+		{"saturated", 0.25, 0.25, Planned, 0, 0, 0.1, CPU},
 		{"a repair beside a third", 0.3, 0.1, Repair, 0, 0, 0.15, CPU},
 		{"a saturated repair", 0.25, 0.25, Repair, 0, 0, 0.125, CPU},
 		{"a large node", 16, 4, Planned, 0, 0, 1, Clients},
 		{"a large node that is saturated", 16, 16, Planned, 0, 0, 1, Clients},
-		{"a noisy neighbour", 1, 0.1, Planned, 2500 * time.Microsecond, 0, 0.125, Delay},
+		{"a noisy neighbour", 1, 0.1, Planned, 2500 * time.Microsecond, 0, 0.2, Delay},
 		{"timers that are a little late", 1, 0.1, Planned, time.Millisecond, 0, 0.5, CPU},
-		{"a slow disk", 16, 1, Planned, 0, 50 * time.Millisecond, 0.031, Disk},
+		{"a slow disk", 16, 1, Planned, 0, 50 * time.Millisecond, 0.05, Disk},
 		{"a repair on a slow disk", 16, 1, Repair, 0, 50 * time.Millisecond, 0.125, Disk},
-		{"syncs that wait for a busy CPU", 1, 0.5, Planned, 2500 * time.Microsecond, 50 * time.Millisecond, 0.125, Delay},
+		{"syncs that wait for a busy CPU", 1, 0.5, Planned, 2500 * time.Microsecond, 50 * time.Millisecond, 0.2, Delay},
 		{"routine work", 16, 1, Routine, 0, 0, 0.125, Clients},
 		{"routine work on a small node", 0.25, 0.025, Routine, 0, 0, 0.03125, Clients},
 	} {
@@ -90,7 +90,7 @@ func TestShareSettles(t *testing.T) {
 
 func TestShareFallsQuicklyAndRisesSlowly(t *testing.T) {
 	m := newModel(1, 0, Planned)
-	if got := m.run(time.Second); got > 0.2 {
+	if got := m.run(time.Second); got > 0.3 {
 		t.Errorf("the work begins with %.2f cores", got)
 	}
 	m.run(time.Minute)
