@@ -47,13 +47,15 @@ type Network interface {
 	Call(ctx context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error)
 }
 
-// Config configures a Client. All fields but ElectionTimeout and Avoid are required.
+// Config configures a Client. All fields but ElectionTimeout, Avoid and CaughtUp are required.
 type Config struct {
 	Self    raftid.StoreID
 	Local   Local
 	Network Network
 	// Avoid reports whether a store is slow or unstable, so that reads ask it last.
 	Avoid func(raftid.StoreID) bool
+	// CaughtUp reports whether the local voters have caught up since the start. Until then reads do not wait for them.
+	CaughtUp func() bool
 	// Regions returns the directory.
 	Regions func() []pdpb.Descriptor
 	// LockTime is how long a leader keeps an unused lock, and so how long a release is retried.

@@ -42,11 +42,14 @@ func TestReadsPassLaggingLocalVoter(t *testing.T) {
 		replicas  lagging
 		lag, took time.Duration // took is for ten reads
 		calls     int
+		starting  bool
 	}{
-		"slightly behind": {lag: localTimeout / 2, took: localTimeout / 2},
-		"far behind":      {lag: time.Hour, took: localTimeout, calls: 10},
-		"no peer is up":   {replicas: lagging{alone: true}, lag: time.Hour, took: time.Hour},
-		"peers refuse":    {replicas: lagging{fake: fake{refusals: refusing}}, lag: localTimeout * 3 / 2, took: localTimeout * 3 / 2, calls: 4},
+		"slightly behind":   {lag: localTimeout / 2, took: localTimeout / 2},
+		"far behind":        {lag: time.Hour, took: localTimeout, calls: 10},
+		"catching up":       {starting: true, lag: time.Hour, calls: 10},
+		"catching up alone": {starting: true, replicas: lagging{alone: true}, lag: time.Hour, took: time.Hour},
+		"no peer is up":     {replicas: lagging{alone: true}, lag: time.Hour, took: time.Hour},
+		"peers refuse":      {replicas: lagging{fake: fake{refusals: refusing}}, lag: localTimeout * 3 / 2, took: localTimeout * 3 / 2, calls: 4},
 	} {
 		for _, span := range []mvcc.Span{mvcc.Key([]byte("k")), {}} {
 			synctest.Test(t, func(t *testing.T) {
@@ -54,6 +57,7 @@ func TestReadsPassLaggingLocalVoter(t *testing.T) {
 				l.epoch, l.until = epoch, began.Add(tc.lag)
 				c := l.client()
 				c.cfg.Local, c.cfg.Network = &l, &l
+				c.cfg.CaughtUp = func() bool { return !tc.starting }
 				for range 10 {
 					if _, err := c.Read(t.Context(), region(pdpb.Voter), &regionpb.ReadRequest{Span: span}); err != nil {
 						t.Fatalf("%s, %v: %v", name, span, err)

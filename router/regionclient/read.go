@@ -41,7 +41,7 @@ func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.Read
 	case !local:
 	case !slices.ContainsFunc(d.Peers, func(p pdpb.Peer) bool { return c.reachable(p.Store) }):
 		wait = c.cfg.Local.Read
-	case !c.isSlow(c.cfg.Self):
+	case !c.isSlow(c.cfg.Self) && (c.cfg.CaughtUp == nil || c.cfg.CaughtUp()):
 		wait = c.waitBriefly
 	}
 	resp, err = c.readLocal(ctx, req, wait)

@@ -23,7 +23,7 @@ func (s *Store) connect() {
 	}
 	s.Client = regionclient.New(regionclient.Config{
 		Self: c.Peers.Self, Local: s.server, Network: regionNetwork{c.Network}, LockTime: lockTime(c.RequestTimeout), Logger: c.Logger,
-		ElectionTimeout: c.DownAfter, Go: c.Peers.Tasks.Go, Regions: c.Oracle.Regions, Avoid: c.Network.Avoid,
+		ElectionTimeout: c.DownAfter, Go: c.Peers.Tasks.Go, Regions: c.Oracle.Regions, Avoid: c.Network.Avoid, CaughtUp: c.CaughtUp,
 	})
 	for method, handler := range s.server.Handlers() {
 		c.Network.HandleCall(transport.Method(method), func(ctx context.Context, from raftid.StoreID, payload []byte, reply func([]byte, error)) {
