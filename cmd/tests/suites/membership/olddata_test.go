@@ -215,7 +215,7 @@ func TestOldPeersThatAreDown(t *testing.T) {
 	c.use(early, c.Bin)
 	tc.Must(t, early.Launch())
 	bounds.Eventually(t, "the start of "+early.Name, func(ctx context.Context) error {
-		return tc.CheckMetric(ctx, early.ClientURL(), "braid_raftstore_groups", func(groups float64) bool { return groups > 0 })
+		return tc.CheckMetric(ctx, early.ClientURL(), `braid_raftstore_groups{state="awake"}`, func(groups float64) bool { return groups > 0 })
 	})
 	c.StopNodes(early)
 	early.Bin, early.Args = bin, args

@@ -141,7 +141,7 @@ func fillQuota(t *testing.T, s *site, a *kube.ControlPlane) {
 	}
 	fullAt := time.Now()
 	command, _, _ := strings.Cut(documented(t, "braid usage"), "\n")
-	if out := s.run(t, strings.TrimPrefix(command, "$ ")); !regexp.MustCompile(`PREFIX\n.*"/tenants/a/"\n.*"/tenants/b/"\n`).MatchString(out) {
+	if out := s.run(t, strings.TrimPrefix(command, "$ ")); !regexp.MustCompile(`PREFIX .*\n.*"/tenants/a/" .*\n.*"/tenants/b/" `).MatchString(out) {
 		t.Errorf("the first tenant is not the largest:\n%s", out)
 	}
 	deleteNamespace(t, a, "old")

@@ -72,6 +72,6 @@ func TestBusiestPrefix(t *testing.T) {
 		}
 	}()
 	c.Braid("usage", "--top=2").Succeeds(`the busiest prefix is not listed: "/busy/"`)
-	c.Braid("usage", "--top=2", "--sort=requests").Succeeds(`PREFIX\n +1 +39 B .*"/busy/"\n.*"/a/"\n.*2 more`)
-	c.Braid("usage", "--sort=age").Exits(2, "use size, keys, history or requests")
+	c.Braid("usage", "--top=2", "--sort=requests").Succeeds(`PREFIX +UNITS/S\n +1 +39 B .*"/busy/" +[1-9]\d*\n.*"/a/" +0\n.*2 more`)
+	c.Braid("usage", "--sort=age").Exits(2, "use size, keys, history, requests or units")
 }

@@ -11,7 +11,10 @@ func TestLine(t *testing.T) {
 	for want, p := range map[string]*adminpb.CopyProgress{
 		"":                               nil,
 		"no replicas are being copied\n": {BytesCopied: 5},
-		"no replicas are being copied; balancing is complete\n":                             {Balanced: true},
+		"no replicas are being copied; balancing is complete\n": {Balanced: true},
+		"copying replicas: 0 B copied, 3.0 GiB in 670 replica(s) left; time left unknown; held back because a member's disk is slow\n": {
+			Left: left, HeldBack: "disk",
+		},
 		"copying replicas: 0 B copied, 3.0 GiB in 670 replica(s) left; time left unknown\n": {Left: left},
 		"copying replicas: 1.0 GiB copied, 3.0 GiB in 670 replica(s) left, 32 MiB/s, about 1m36s to go\n": {
 			Left: left, BytesCopied: 1 << 30, BytesPerSecond: 32 << 20, SecondsLeft: 96.2,
