@@ -61,7 +61,8 @@ func FreePorts(t *testing.T, n int) int {
 			free = 0
 			continue
 		}
-		if free++; free == n {
+		free++
+		if free == n {
 			return port - n + 1
 		}
 	}

@@ -56,8 +56,10 @@ func (s *Service) readPage(r Replica, req *usagepb.PageRequest) (*usagepb.Page, 
 	p, row, units, yieldAt := &usagepb.Page{Inner: &usagepb.Report{Rest: &usagepb.Row{}, Order: q.Order}}, &usagepb.Row{}, 0, yieldUnits
 	err := s.cfg.Sizes(span, mvcc.Revision(req.From), q.LiveOnly, func(v *mvcc.Version, size int64, live bool) bool {
 		if units >= yieldAt {
-			if yieldAt = units + yieldUnits; units >= pageUnits || time.Since(began) > limit {
-				if p.NextKey = bytes.Clone(v.Key); !live {
+			yieldAt = units + yieldUnits
+			if units >= pageUnits || time.Since(began) > limit {
+				p.NextKey = bytes.Clone(v.Key)
+				if !live {
 					p.NextRevision = int64(v.Mod)
 				}
 				return false

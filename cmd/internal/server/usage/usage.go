@@ -191,7 +191,8 @@ func (s *Service) Scan(ctx context.Context, q Query) (*usagepb.Report, error) {
 		defer stop()
 		observer.Go(func() { c.observe(observing, seen) })
 	}
-	if workers.SetLimit(1); q.Share == 0 && q.Pacer == nil {
+	workers.SetLimit(1)
+	if q.Share == 0 && q.Pacer == nil {
 		workers.SetLimit(max(len(s.cfg.Peers.LiveMembers()), 1))
 	}
 	for i, span := range spans {

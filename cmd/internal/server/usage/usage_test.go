@@ -437,7 +437,8 @@ type slowPacer struct {
 
 func (p *slowPacer) Await(context.Context) error {
 	time.Sleep(2 * patience)
-	if p.turns--; p.turns < 0 {
+	p.turns--
+	if p.turns < 0 {
 		return os.ErrPermission
 	}
 	return nil

@@ -61,7 +61,8 @@ func (c *Client) getSurvey(ctx context.Context, endpoint string) (code int, body
 	}
 	if secure {
 		u.Scheme = "https"
-		if transport.TLSClientConfig, err = c.TLSConfig(); err != nil {
+		transport.TLSClientConfig, err = c.TLSConfig()
+		if err != nil {
 			return 0, nil, err
 		}
 	}

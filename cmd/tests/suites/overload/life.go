@@ -127,7 +127,8 @@ func (l *life) run(ctx context.Context, ops []operation) error {
 		return err
 	}
 	var err error
-	if l.admin, err = l.newClient(l.nodes[:founders-1]...); err != nil {
+	l.admin, err = l.newClient(l.nodes[:founders-1]...)
+	if err != nil {
 		return err
 	}
 	defer l.admin.Close()
