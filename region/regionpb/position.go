@@ -79,7 +79,8 @@ func (p *Position) Append(b []byte) []byte {
 	for i := range p.Prepared {
 		b = append(b, p.Prepared[i].Encoded()...)
 	}
-	if b = pdpb.AppendBytes(b, p.Meta); p.Sweep != nil {
+	b = pdpb.AppendBytes(b, p.Meta)
+	if p.Sweep != nil {
 		b = p.Sweep.append(b)
 	}
 	return b
