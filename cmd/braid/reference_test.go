@@ -17,14 +17,22 @@ const (
 
 <!-- Generated from the commands' help by: cmd/dist/go test ./cmd/braid -run TestReference -rewrite -->
 
-This page has the text of ` + "`braid COMMAND --help`" + ` for every command. Without a command, braid runs a node; see [configuration](configuration.md) for those flags. Keys, members, users and alarms are managed with etcdctl.
-
+` + "`braid COMMAND --help`" + ` explains each command, and gives the meaning and default of its flags. Without a command, braid runs a node; see [configuration](configuration.md) for those flags. Keys, members, users and alarms are managed with etcdctl.
 `
 )
 
+var referenceOptions = reference.Options{
+	CommonFlags: []string{"endpoints", "cacert", "cert", "key", "insecure-skip-tls-verify", "user", "password",
+		"command-timeout", "dial-timeout", "write-out"},
+	WithoutFlags: []string{"bench"},
+}
+
 func TestReferenceIsCurrent(t *testing.T) {
-	t.Setenv("TMPDIR", "/tmp") // the default of a flag
-	want := referenceHead + reference.Markdown(rootCommand())
+	common := "\nMost commands that contact a cluster take these flags of etcdctl: `--" +
+		strings.Join(referenceOptions.CommonFlags, "`, `--") + "` (also `-o` and `-w`). " +
+		"The lists below leave them out, and the flags of `braid bench` too. " +
+		"In `braid history` and `braid restore`, `--key` also [selects keys](undo.md#select-keys).\n"
+	want := referenceHead + common + reference.Markdown(rootCommand(), referenceOptions)
 	if *rewrite {
 		if err := os.WriteFile(referencePath, []byte(want), 0o644); err != nil {
 			t.Fatal(err)

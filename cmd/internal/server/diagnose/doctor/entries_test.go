@@ -15,7 +15,7 @@ type entry struct {
 	code      string
 	meaning   string
 	threshold string // empty if the finding has none; a figure comes from the check's constant
-	action    string
+	action    string // empty if the finding's own next steps say everything
 }
 
 type section struct {
@@ -52,7 +52,6 @@ var sections = []section{
 		code:      "no-leader",
 		meaning:   "PD or some regions have no leader, although enough voters are up.",
 		threshold: "No running voter knew a leader at either end of the observation.",
-		action:    "Read the voters' logs, and check the network between them.",
 	}, {
 		code:    "two-generations",
 		meaning: "Some nodes hold another history of this cluster, as after a recovery or a restore. Clients may read and write both.",
@@ -69,7 +68,6 @@ var sections = []section{
 	}, {
 		code:    "no-report",
 		meaning: "A member runs, but its report is missing or incomplete, so the doctor may miss its problems. It may be overloaded.",
-		action:  "Read the error in the finding, and the member's log.",
 	}, {
 		code:    "node-starting",
 		meaning: "A member runs, but does not serve clients yet. It is waiting for a quorum, or for its replicas to catch up.",
@@ -82,17 +80,14 @@ var sections = []section{
 	}, {
 		code:    "large-packets-lost",
 		meaning: "Connections to a member open, but large packets never arrive. The member usually counts as down too.",
-		action:  "Compare the MTU of its interface with that of the path, especially with an overlay network or VPN, and let ICMP through.",
 	}, {
 		code:    "blocked-data",
 		meaning: "A member's probes pass, but its Raft entries have not reached some peers for seconds.",
-		action:  "Check proxies, intrusion filters and the bandwidth between the peer URLs.",
 	}, {
 		code: "unfit-member",
 		meaning: "A fault has made a member a last choice for leadership: it is much slower to reach than the others, could not commit its entries, or keeps crashing. " +
 			"It votes and serves, but leads only if no other member can.",
 		threshold: "`braid_probation_remaining_seconds` is above zero. The member applies the [rules for a last choice](standings.md#last-choice).",
-		action:    "Check its distance and link, or read its log for the reason of the crashes. If it is far away on purpose, restart it with `--last-choice`.",
 	}, {
 		code: "transfer-undone",
 		meaning: "Leadership was transferred to a member whose flags make it a [last choice](standings.md#last-choice), as by `etcdctl move-leader`, " +
@@ -104,7 +99,6 @@ var sections = []section{
 		code:      "apply-stalled",
 		meaning:   "Replicas on a member have work, and apply nothing.",
 		threshold: "No progress for " + stallTime + ", or longer with an election timeout above one second.",
-		action:    "Read the member's log. If no other finding explains the stall, restart the member.",
 	}, {
 		code:    "corrupt-region",
 		meaning: "A region is corrupt, and cannot be repaired from other replicas.",
@@ -122,17 +116,14 @@ var sections = []section{
 		code:      "replica-lag",
 		meaning:   "Voters on a member are far behind their leaders, which is normal after a restart.",
 		threshold: "A voter is more than " + humanize.Comma(lagEntries) + " entries behind where its leader was when the observation began.",
-		action:    "Unless the member is catching up after a restart, check its network and disk.",
 	}, {
 		code:      "ordering-stalled",
 		meaning:   "Committed writes on a member get no revisions, although PD has a quorum.",
 		threshold: "They have waited for the whole observation of " + period(Observation) + ".",
-		action:    "Find PD's leader with `braid pd status`. Check its disk, and its connection to the member.",
 	}, {
 		code:      "operator-stuck",
 		meaning:   "Changes of placement are not completing.",
 		threshold: "A move's target is down, or an automatic change has run for " + period(operatorPatience) + ".",
-		action:    "`braid operator list` says what they wait for.",
 	}, {
 		code:    "replica-rebuilding",
 		meaning: "A member has voters without data, and is rebuilding them from its peers.",
@@ -149,7 +140,6 @@ var sections = []section{
 	}, {
 		code:    "zone-down",
 		meaning: "No member of the named zone responds. A zone is named only if a running node has heard from its members since its own start.",
-		action:  "Check the zone's power and network before you replace its members.",
 	}, {
 		code:    "zone-risk",
 		meaning: "Losing the named zone would cost PD or some regions their quorum.",
@@ -161,7 +151,6 @@ var sections = []section{
 	}, {
 		code:    "scheduler-paused",
 		meaning: "The scheduler is paused. It starts no repair, split, merge or balancing.",
-		action:  "Run `braid scheduler resume` when the maintenance is over.",
 	}}},
 
 	{"Resources", []entry{{
@@ -177,22 +166,18 @@ var sections = []section{
 		code:      "disk-stalled",
 		meaning:   "Disk writes of a member do not complete. The other members treat it as down.",
 		threshold: "The member has detected a [disk stall](monitoring.md#disk-stalls).",
-		action:    "Fix the device, or free space or inodes. The member resumes without a restart.",
 	}, {
 		code:      "disk-nearly-full",
 		meaning:   "A member's file system is running out of space or inodes. The cluster refuses puts once the member raises `NOSPACE`.",
 		threshold: "The free space is below the [limit at which replicas move away](disk-space.md).",
-		action:    "See what takes the space with `braid usage`. Then free space, compact, grow the disk or add a member. For inodes, delete other programs' files.",
 	}, {
 		code:      "slow-disk",
 		meaning:   "A member's disk is slow. A lack of CPU can look the same, and the finding says so if the member is busy.",
 		threshold: fmt.Sprintf("At least %d recent WAL syncs average %s, or a write has waited for %s.", syncsMin, period(slowSync), period(slowWrite)),
-		action:    "Check whether the device or the CPU is saturated. Use a faster or dedicated disk.",
 	}, {
 		code:      "write-stall",
 		meaning:   "LSM flushes or compactions on a member do not keep up.",
 		threshold: "The storage engine was blocking writes at both ends of the observation.",
-		action:    "Check whether the device or the CPU is saturated. Write less, or add members.",
 	}, {
 		code:      "quota-nearly-full",
 		meaning:   "Members are near their storage quotas, or over them. Once one of them has raised `NOSPACE`, the finding `alarm` lists them instead.",
@@ -207,7 +192,6 @@ var sections = []section{
 	}, {
 		code:    "misread-settings",
 		meaning: "A member has [ignored a setting](configuration.md), or uses a value with a stray character. Its log names them.",
-		action:  "Correct the configuration so that it names the data directory in use, and restart the member.",
 	}, {
 		code:    "settings-differ",
 		meaning: "Members disagree on a setting that [`braid.yaml`](braid.yaml) says must be the same. Members of release 0.9 are not compared, nor are those that leave out `--region-replicas` or `--region-split-keys`.",
@@ -246,44 +230,36 @@ var sections = []section{
 		code:      "hot-key",
 		meaning:   "One key takes much of the load, and no split can spread it. The check ignores range requests and cross-region transactions.",
 		threshold: fmt.Sprintf("The key gets %d requests per second and %s of the cluster's load.", hotRate, percent(hotShare)),
-		action:    "Shard the key in the application, or watch it instead of polling.",
 	}, {
 		code:      "slow-watcher",
 		meaning:   "A client reads its watch events too slowly. The check misses clients that buffer events themselves, as etcd's Go client does.",
 		threshold: "A watch stream has been behind for " + period(watchPatience) + " and is not gaining.",
-		action:    "Find the process by the address in the finding. It must read faster, or watch fewer keys.",
 	}, {
 		code:    "lease-storm",
 		meaning: "Leases are being granted or are expiring in great numbers.",
 		threshold: fmt.Sprintf("In the whole cluster, %s leases are overdue, or recently %s have expired or %s were granted.",
 			humanize.Comma(stormOverdue), humanize.Comma(stormExpired), humanize.Comma(stormGranted)),
-		action: "Identify the clients by the keys of a few leases. They should share leases and keep them alive.",
 	}}},
 
 	{"Tenants", []entry{{
 		code:    "prefix-full",
 		meaning: "A prefix has reached its [quota](sharing.md#quotas), and refuses new keys.",
-		action:  "Find keys to delete with `braid usage`, or raise the quota with `braid limit set`.",
 	}, {
 		code:      "prefix-nearly-full",
 		meaning:   "A prefix is close to its [quota](sharing.md#quotas).",
 		threshold: percent(nearLimit) + " of the quota is used.",
-		action:    "Find keys to delete with `braid usage`, or raise the quota with `braid limit set`.",
 	}, {
 		code:    "tenant-throttled",
 		meaning: "A tenant's [rate](sharing.md#rates) delays or refuses its requests.",
 		threshold: fmt.Sprintf("The rate refuses %g requests per second; or the tenant is %d s behind its rate; or it uses %s of the rate, and at least %s per second must wait.",
 			limitpb.Noticeable, behindMax, percent(nearLimit), Count(waitsMin, "request")),
-		action: "Find the tenant's busy prefix with `braid usage`, or raise the rate with `braid limit set`.",
 	}, {
 		code:    "malformed-limit",
 		meaning: "The cluster ignores some stored [limits](sharing.md#limit-a-tenant), because they are malformed or too many.",
-		action:  "Set each again, or remove it with `braid limit remove`.",
 	}, {
 		code:      "audit-records-dropped",
 		meaning:   "A member's [audit log](sharing.md#audit-log) is incomplete.",
 		threshold: "It has dropped a record within " + period(auditLossAge) + ".",
-		action:    "Search the member's log for `failed to write the audit log`, and remove the cause.",
 	}}},
 
 	{"Migration", []entry{{
@@ -299,15 +275,12 @@ var sections = []section{
 		code:      "standby-lagging",
 		meaning:   "The standby does not keep up with its source.",
 		threshold: fmt.Sprintf("It is more than %d s behind, or cannot read its source.", standbyLagSecondsMax),
-		action:    "Read the problem in `braid standby status`. Check the link and the standby's disks.",
 	}, {
 		code:    "standby-refuses-clients",
 		meaning: "The standby has not loaded its source's data, or some members lack the source's current users. They refuse all clients, and fail `/health`.",
-		action:  "Follow the load with `braid standby status`. To copy the users, `--standby-user` or `--standby-cert` needs the root role on the source.",
 	}, {
 		code:    "standby-cutover",
 		meaning: "A cut-over is running, so the source refuses writes.",
-		action:  "If no `braid standby promote` is running, let the source serve again with `braid standby abort`.",
 	}, {
 		code:    "standby-clients-switched",
 		meaning: "A cut-over was aborted while it switched the clients. They may still use the standby, which refuses writes.",

@@ -23,14 +23,11 @@ const (
 
 <!-- Generated from cmd/internal/server/diagnose/doctor/entries_test.go by: %s -->
 
-This page lists every finding of %s and the [status page](monitoring.md#status-page). [Troubleshooting](troubleshooting.md) explains how to run the doctor.
+This page lists every finding of %s and the [status page](monitoring.md#status-page). [The doctor](troubleshooting.md) prints the next commands to run with each, and some have further advice here.
 
 Each finding appears here under its code. Scripts can match that, the severity and the area in the fields %s. A finding is *critical* if requests fail or data is at risk, and otherwise a *warning*.
 
 For each report, a node observes itself for %s; that is the *observation* below. *Recent* figures cover about the last half minute. The doctor reports only current problems, so use [metrics](metrics.md) for past ones. It skips a check on a member whose release does not report what the check needs.
-
-| Topic | Findings (critical ones in bold) |
-|---|---|
 `
 )
 
@@ -56,28 +53,23 @@ func observedTraits() map[string]traits {
 func reference() string {
 	byCode := observedTraits()
 	oneOf := func(list []string) string { return "`" + strings.Join(list, "` or `") + "`" }
-	var index, body strings.Builder
+	var body strings.Builder
 	for _, s := range sections {
 		fmt.Fprintf(&body, "\n## %s\n", s.title)
-		var links []string
 		for _, e := range s.entries {
 			seen := byCode[e.code]
-			link := fmt.Sprintf("[`%s`](#%[1]s)", e.code)
-			if slices.Contains(seen.severities, string(Critical)) {
-				link = "**" + link + "**"
-			}
-			links = append(links, link)
 			fmt.Fprintf(&body, "\n### %s\n\n%s\n\n", e.code, e.meaning)
 			fmt.Fprintf(&body, "- **Severity:** %s. **Area:** %s.\n", oneOf(seen.severities), oneOf(seen.areas))
 			if e.threshold != "" {
 				fmt.Fprintf(&body, "- **Threshold:** %s\n", e.threshold)
 			}
-			fmt.Fprintf(&body, "- **What to do:** %s\n", e.action)
+			if e.action != "" {
+				fmt.Fprintf(&body, "- **What to do:** %s\n", e.action)
+			}
 		}
-		fmt.Fprintf(&index, "| %s | %s |\n", s.title, strings.Join(links, ", "))
 	}
 	head := fmt.Sprintf(referenceHead, rewriteCommand, "`braid doctor`", "`code`, `severity` and `area` of `braid doctor -o json`", period(Observation))
-	return head + index.String() + body.String()
+	return head + body.String()
 }
 
 func TestReferenceIsCurrent(t *testing.T) {
@@ -104,8 +96,8 @@ func TestReferenceCoversEveryFinding(t *testing.T) {
 				t.Errorf("%s has two entries, or no check reports it", e.code)
 			}
 			delete(codes, e.code)
-			if e.meaning == "" || e.action == "" {
-				t.Errorf("the entry of %s lacks its meaning or action", e.code)
+			if e.meaning == "" {
+				t.Errorf("the entry of %s lacks its meaning", e.code)
 			}
 			if len(byCode[e.code].severities) == 0 {
 				t.Errorf("%s needs a case in findingCases", e.code)
