@@ -1,7 +1,7 @@
 package resources
 
 // Plan divides a budget. Sizes are in bytes. The shares overlap, because the components are not all
-// full at once; docs/design/overload.md lists them.
+// full at once.
 type Plan struct {
 	Budget
 
