@@ -114,7 +114,7 @@ func New(ctx context.Context, dir string, free func() (uint64, error)) (*Writer,
 		free = func() (uint64, error) { return 2 * reserveBytes, nil }
 	}
 	w := &Writer{ctx: ctx, dir: own, free: free}
-	w.changes = extsort.Sorter{Dir: own, FanIn: sortFanIn, CheckRoom: w.room, Pause: func() error { return w.Job.Pause(ctx) }}
+	w.changes = extsort.Sorter{Dir: own, FanIn: sortFanIn, CheckRoom: w.room, Step: func(bytes int) error { return w.Job.Step(ctx, bytes) }}
 	return w, nil
 }
 

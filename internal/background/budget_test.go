@@ -123,6 +123,45 @@ func TestJobsShareOneBudget(t *testing.T) {
 	checkCores(t, "four jobs during a repair", 4/finish(4, Repair).Seconds(), repairFactor*floor)
 }
 
+func TestStepsPauseByTheirSize(t *testing.T) {
+	for bytes, want := range map[int]int{1 << 20: 1, stepBytes / 8: 8} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNode()
+			n.writing.Store(true)
+			j := n.begin(Planned)
+			time.Sleep(slice)
+			n.cpuUsed.Add(int64(slice))
+			steps := 0
+			for ; n.waited.Load() == 0 && steps <= want; steps++ {
+				if err := j.Step(t.Context(), bytes); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if steps != want {
+				t.Errorf("the job paused after %d steps of %d bytes, want %d", steps, bytes, want)
+			}
+		})
+	}
+}
+
+func TestJobYieldsOnlyWhileWorkIsHeldBack(t *testing.T) {
+	for _, clients := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNode()
+			n.writing.Store(clients)
+			n.work(t, n.begin(Planned))
+			j := n.begin(Planned)
+			if j.MustYield() {
+				t.Error("a job must yield before it has worked")
+			}
+			time.Sleep(slice)
+			if got := j.MustYield(); got != clients {
+				t.Errorf("with clients: %v; the job must yield: %v", clients, got)
+			}
+		})
+	}
+}
+
 func TestSleepEndsEarly(t *testing.T) {
 	for _, c := range []struct {
 		name string

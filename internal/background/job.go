@@ -11,6 +11,8 @@ const (
 	slice = time.Millisecond
 	// chargeMax bounds the cost of one slice. A longer one was mostly a wait for a disk, a peer or a CPU.
 	chargeMax = 3 * time.Millisecond
+	// stepBytes take well under a slice to handle, and far longer than a look at the clock.
+	stepBytes = 8 << 10
 )
 
 // Job is one piece of background work. Goroutines that take turns at it may share it. A nil Job never waits.
@@ -21,6 +23,7 @@ type Job struct {
 
 	// When the slice began, and the process's CPU time then. Both are a time.Duration.
 	began, cpuUsed atomic.Int64
+	stepped        atomic.Int64 // bytes since Step last paused
 }
 
 // Begin starts planned work. Its name is a label of the metrics.
@@ -62,6 +65,23 @@ func (j *Job) Pause(ctx context.Context) error {
 	// Go has no CPU time of a goroutine. The process's leaves out throttling, and most of a wait on a quiet node.
 	cpuUsed := b.cfg.CPUUsed()
 	return j.pay(ctx, min(elapsed, cpuUsed-time.Duration(j.cpuUsed.Load())), cpuUsed)
+}
+
+// Step is Pause for work on one record or key, which may cost less than a look at the clock.
+func (j *Job) Step(ctx context.Context, bytes int) error {
+	if j != nil {
+		if j.stepped.Add(int64(bytes)) < stepBytes {
+			return nil
+		}
+		j.stepped.Store(0)
+	}
+	return j.Pause(ctx)
+}
+
+// MustYield reports whether the job has used its slice while work is held back. A job that cannot pause where it is
+// should then end its batch.
+func (j *Job) MustYield() bool {
+	return j != nil && j.budget.now()-time.Duration(j.began.Load()) >= slice && j.HeldBack() != ""
 }
 
 // PauseRemote is Pause after a step that another node may have done. All of its time counts.

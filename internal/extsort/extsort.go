@@ -36,12 +36,12 @@ type Sorter struct {
 	FanIn int
 	// CheckRoom, if set, is called before each MemoryBytes that are written to Dir. Its error stops the write.
 	CheckRoom func() error
-	// Pause, if set, is called after each small step of a sort or a write. It may sleep, and its error stops the work.
-	Pause func() error
+	// Step, if set, is told the size of each key that is compared and each record that is written. It may sleep, and its
+	// error stops the work.
+	Step func(bytes int) error
 
 	data   []byte
 	slots  []slot
-	steps  int
 	levels []level // the smallest runs first
 	value  []byte  // reused by AddVersion
 }
@@ -50,8 +50,6 @@ type Sorter struct {
 type slot struct{ key, value, end int }
 
 const slotBytes = 24
-
-const stepsPerPause = 64
 
 // level holds the sorted runs of one size in one file, oldest first. They are older than those of lower levels.
 type level struct {
@@ -143,7 +141,7 @@ func (s *Sorter) appendRun(l *level, records iter.Seq2[Record, error]) (err erro
 		if _, err := w.Write(buf); err != nil {
 			return err
 		}
-		if err := s.step(); err != nil {
+		if err := s.step(len(buf)); err != nil {
 			return err
 		}
 		size += int64(len(buf))
@@ -163,20 +161,18 @@ type cursor struct {
 	next func() (Record, error)
 }
 
-// step calls Pause now and then, because a comparison costs less than a look at the clock.
-func (s *Sorter) step() error {
-	s.steps++
-	if s.Pause == nil || s.steps%stepsPerPause != 0 {
+func (s *Sorter) step(bytes int) error {
+	if s.Step == nil {
 		return nil
 	}
-	return s.Pause()
+	return s.Step(bytes)
 }
 
 func (s *Sorter) readMemory() func() (Record, error) {
 	var stopped error
 	slices.SortFunc(s.slots, func(a, b slot) int {
 		if stopped == nil {
-			stopped = s.step()
+			stopped = s.step(a.value - a.key)
 		}
 		return cmp.Or(bytes.Compare(s.data[a.key:a.value], s.data[b.key:b.value]), cmp.Compare(a.key, b.key), cmp.Compare(a.end, b.end))
 	})

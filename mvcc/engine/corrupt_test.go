@@ -86,7 +86,7 @@ func TestCorruptionIsReported(t *testing.T) {
 			s, err := e.Snapshot()
 			succeeds(t, err)
 			defer s.Close()
-			if _, err := s.Digest(mvcc.Span{}, 0, 0, t.Context().Err); !errors.Is(err, mvcc.ErrCorrupt) {
+			if _, err := s.Digest(mvcc.Span{}, 0, 0, unpaced); !errors.Is(err, mvcc.ErrCorrupt) {
 				t.Errorf("digest: %v", err)
 			}
 		},
@@ -180,7 +180,7 @@ func TestDigest(t *testing.T) {
 		s, err := e.Snapshot()
 		succeeds(t, err)
 		defer s.Close()
-		d, err := s.Digest(span, 6, 9, t.Context().Err)
+		d, err := s.Digest(span, 6, 9, unpaced)
 		succeeds(t, err)
 		return d
 	}

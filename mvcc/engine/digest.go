@@ -9,9 +9,6 @@ import (
 	"braid/mvcc"
 )
 
-// digestChunkBytes is how much a digest reads between two calls of its pace function.
-const digestChunkBytes = 32 << 10
-
 // Digest identifies the contents of a span. Stores compare digests, so their definition is part of the cluster version.
 type Digest struct {
 	Versions [sha256.Size]byte
@@ -20,10 +17,10 @@ type Digest struct {
 }
 
 // Digest hashes the keys of span that are alive at floor, all events in (floor, at], and the span's records. The
-// result depends neither on later writes nor on the progress of GC, which must not have passed floor (Q1). pace is
-// called between chunks; it may sleep, and its error ends the walk.
-func (s *Snapshot) Digest(span mvcc.Span, floor, at mvcc.Revision, pace func() error) (d Digest, err error) {
-	h := pacedHash{Hash: sha256.New(), pace: pace}
+// result depends neither on later writes nor on the progress of GC, which must not have passed floor (Q1). step is
+// told the size of each record; it may sleep, and its error ends the walk.
+func (s *Snapshot) Digest(span mvcc.Span, floor, at mvcc.Revision, step func(bytes int) error) (d Digest, err error) {
+	h := recordHash{Hash: sha256.New()}
 	var settled []byte // prefix of the last key whose state at floor is known
 	err = s.eachVersion(span, func(key, value []byte) error {
 		switch rev := keyRevision(key); {
@@ -36,7 +33,7 @@ func (s *Snapshot) Digest(span mvcc.Span, floor, at mvcc.Revision, pace func() e
 				h.add(key, value)
 			}
 		}
-		return h.advance(len(key) + len(value))
+		return step(len(key) + len(value))
 	})
 	h.Sum(d.Versions[:0])
 	h.Reset()
@@ -44,7 +41,7 @@ func (s *Snapshot) Digest(span mvcc.Span, floor, at mvcc.Revision, pace func() e
 		if err == nil {
 			err = s.eachRecord(kind, span, func(key, value []byte) (bool, error) {
 				h.add(key, value)
-				return true, h.advance(len(key) + len(value))
+				return true, step(len(key) + len(value))
 			})
 		}
 	}
@@ -55,24 +52,14 @@ func (s *Snapshot) Digest(span mvcc.Span, floor, at mvcc.Revision, pace func() e
 	return d, nil
 }
 
-type pacedHash struct {
+type recordHash struct {
 	hash.Hash
-	pace    func() error
-	read    int // bytes since the last call of pace
 	lengths []byte
 }
 
-func (h *pacedHash) add(key, value []byte) {
+func (h *recordHash) add(key, value []byte) {
 	h.lengths = binary.AppendUvarint(binary.AppendUvarint(h.lengths[:0], uint64(len(key))), uint64(len(value)))
 	h.Write(h.lengths)
 	h.Write(key)
 	h.Write(value)
-}
-
-func (h *pacedHash) advance(n int) error {
-	if h.read += n; h.read < digestChunkBytes {
-		return nil
-	}
-	h.read = 0
-	return h.pace()
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 
+	"braid/internal/background"
 	"braid/mvcc"
 )
 
@@ -15,12 +16,12 @@ import (
 func (s *Snapshot) Export(ctx context.Context, span mvcc.Span, w io.Writer) error {
 	out, err := newStreamWriter(w, span)
 	if err == nil {
-		pacer := &recordPacer{}
+		var job *background.Job
 		if s.engine != nil {
-			pacer = s.engine.paceCopy(func() bool { return true })
+			job = s.engine.paceCopy(func() bool { return true })
 		}
 		add := func(key, value []byte) error {
-			if err := pacer.next(ctx); err != nil {
+			if err := job.Step(ctx, len(key)+len(value)); err != nil {
 				return err
 			}
 			return out.add(key, value)

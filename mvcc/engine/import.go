@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"braid/internal/background"
 	"braid/mvcc"
 	"braid/mvcc/storedcount"
 )
@@ -35,7 +36,7 @@ type Import struct {
 	maxMod   int64
 	versions int64
 
-	pacer     *recordPacer
+	job       *background.Job
 	unchecked int // bytes taken since the last look at the free space
 
 	ownerless  bool     // there is no group, and no position
@@ -56,7 +57,7 @@ func (e *Engine) NewImport(group uint64, span mvcc.Span) (*Import, error) {
 		return nil, err
 	}
 	i := &Import{e: e, group: group, span: span, dir: dir}
-	i.pacer = e.paceCopy(func() bool { return i.ownerless })
+	i.job = e.paceCopy(func() bool { return i.ownerless })
 	i.in.head, i.in.add = i.checkSpan, i.add
 	i.data = e.newTables(dir, "data")
 	i.counts = e.counts.NewBuilder(span)
@@ -87,7 +88,7 @@ type follow struct {
 func (i *Import) newFollow(kind string, bytesMax int64) follow {
 	sorter := func(what string) slotSorter {
 		s := i.e.newSlotSorter(i.dir, kind+"-"+what, bytesMax)
-		s.pause = i.pause
+		s.step = i.step
 		return s
 	}
 	return follow{index: sorter("index"), leases: sorter("leases"), records: sorter("records")}
@@ -126,15 +127,15 @@ func (i *Import) checkSpan(s mvcc.Span) error {
 	return nil
 }
 
-// pause cannot be canceled. The engine's owner makes all work urgent if it has to wait for an import.
-func (i *Import) pause() error { return i.pacer.next(context.Background()) }
+// step cannot be canceled. The engine's owner makes all work urgent if it has to wait for an import.
+func (i *Import) step(bytes int) error { return i.job.Step(context.Background(), bytes) }
 
 // add stages one version.
 func (i *Import) add(key, value []byte) error {
 	if bytes.Compare(key, i.last) <= 0 {
 		return fmt.Errorf("%w: %v after %v", ErrStream, prettyKey(key), prettyKey(i.last))
 	}
-	if err := i.pause(); err != nil {
+	if err := i.step(len(key) + len(value)); err != nil {
 		return err
 	}
 	i.last = append(i.last[:0], key...)
@@ -266,7 +267,7 @@ func (i *Import) stageRest(t *tables, position []byte) (delta totals, err error)
 	var old spanTotals
 	err = i.e.eachHead(i.span, func(v *mvcc.Version, valueBytes int) error {
 		old.add(v, valueBytes)
-		return errors.Join(stale.version(v), i.pause())
+		return errors.Join(stale.version(v), i.step(len(v.Key)+valueBytes))
 	})
 	for _, kind := range mvcc.RecordKinds {
 		if err == nil {
@@ -338,7 +339,7 @@ func (i *Import) mergeSlots(t *tables, fresh, stale *slotSorter) (err error) {
 			sp, sok, err = s.next()
 		}
 		if err == nil {
-			err = i.pause()
+			err = i.step(max(len(fp.key), len(sp.key)))
 		}
 		if err != nil {
 			return err

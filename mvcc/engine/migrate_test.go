@@ -122,7 +122,7 @@ func TestFormatsLookAlike(t *testing.T) {
 	view := func(e *Engine) string {
 		s, err := e.Snapshot()
 		succeeds(t, err)
-		digest, err := s.Digest(mvcc.Span{}, h.rev/2, h.rev, func() error { return nil })
+		digest, err := s.Digest(mvcc.Span{}, h.rev/2, h.rev, unpaced)
 		var stream bytes.Buffer
 		var crc uint32
 		_, hashErr := hashSpan(s.reader, mvcc.Span{}, h.rev, h.rev/2, func(r *mvcc.HashRecord) error {

@@ -17,8 +17,6 @@ const (
 	l0SublevelsUrgent = l0SublevelsHigh - 3
 	// reclaimRoutineMax lets a Reclaim end well within the five minutes between an API server's compactions.
 	reclaimRoutineMax = 2 * time.Minute
-	// pauseEvery records take well under a slice of the budget, and far longer than a look at the clock.
-	pauseEvery = 32
 )
 
 // backlog says how urgent flushes and LSM compactions are. They are routine while they keep up, and urgent well before
@@ -97,28 +95,14 @@ func (e *Engine) Expedite() (done func()) {
 	}
 }
 
-// recordPacer pauses a job between records.
-type recordPacer struct {
-	job     *background.Job
-	records int
-}
-
 // paceCopy paces an export, an import or a drop. frees reports whether it gives space back to this disk.
-func (e *Engine) paceCopy(frees func() bool) *recordPacer {
-	return &recordPacer{job: e.o.Budget.BeginWith("copy", func() background.Urgency {
+func (e *Engine) paceCopy(frees func() bool) *background.Job {
+	return e.o.Budget.BeginWith("copy", func() background.Urgency {
 		if frees() && e.spaceIsShort() {
 			return background.Urgent
 		}
 		return background.Planned
-	})}
-}
-
-func (p *recordPacer) next(ctx context.Context) error {
-	p.records++
-	if p.records%pauseEvery != 0 {
-		return nil
-	}
-	return p.job.Pause(ctx)
+	})
 }
 
 // pacedFS lets flushes and LSM compactions pause between the blocks that they write. The files of one kind share a job,

@@ -54,6 +54,8 @@ func TestUrgencyOfFlushesAndCompactions(t *testing.T) {
 	}
 }
 
+func unpaced(int) error { return nil }
+
 func openPaced(t *testing.T, fs vfs.FS) *Engine {
 	e, err := Open(Options{Dir: "/state", FS: fs})
 	succeed(t, err)

@@ -107,7 +107,7 @@ type slotSorter struct {
 	bytes    int64
 	bytesMax int64
 	runs     [][]sstable.ReadableFile
-	pause    func() error // is called for each record
+	step     func(bytes int) error // is called for each record and comparison
 }
 
 type pair struct{ key, value []byte }
@@ -119,7 +119,7 @@ func (e *Engine) newSlotSorter(dir, kind string, bytesMax int64) slotSorter {
 	// Runs are only read in order, and all at once: each keeps an index block in memory.
 	t := e.newTables(dir, kind)
 	t.layout.FilterPolicy, t.layout.IndexBlockSize = nil, blockBytes
-	return slotSorter{t: t, bytesMax: bytesMax, pause: func() error { return nil }}
+	return slotSorter{t: t, bytesMax: bytesMax, step: func(int) error { return nil }}
 }
 
 // addIndex adds a version's record in the revision index.
@@ -144,7 +144,7 @@ func (s *slotSorter) spill() error {
 		return err
 	}
 	for _, p := range s.pairs {
-		if err := errors.Join(s.t.set(p.key, p.value), s.pause()); err != nil {
+		if err := errors.Join(s.t.set(p.key, p.value), s.step(len(p.key))); err != nil {
 			return err
 		}
 	}
@@ -224,13 +224,11 @@ func (r *pairRuns) next() (p pair, ok bool, err error) {
 
 func (r *pairRuns) close() error { return r.it.Close() }
 
-// sort pauses too, because a full buffer takes as long as many slices. A comparison costs far less than a record.
+// sort pauses too, because a full buffer takes as long as many slices.
 func (s *slotSorter) sort() (err error) {
-	var comparisons int
 	slices.SortFunc(s.pairs, func(a, b pair) int {
-		comparisons++
-		if comparisons%pauseEvery == 0 && err == nil {
-			err = s.pause()
+		if err == nil {
+			err = s.step(len(a.key))
 		}
 		return bytes.Compare(a.key, b.key)
 	})

@@ -169,7 +169,7 @@ func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (r
 		}
 		return background.Planned
 	})
-	sum, err := state.Digest(pos.Descriptor.Span, floor, at, func() error { return job.Pause(ctx) })
+	sum, err := state.Digest(pos.Descriptor.Span, floor, at, func(bytes int) error { return job.Step(ctx, bytes) })
 	if err != nil {
 		return nil, err
 	}

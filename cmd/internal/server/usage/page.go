@@ -17,8 +17,7 @@ const (
 	// A version costs one unit and one for each 64 bytes of its key, so a response has at most about 1 MiB of names.
 	pageUnits, yieldUnits = 16384, 256
 	pageUnitBytes         = 64
-	// A page is one slice of the background budget while that holds work back.
-	pageTime, heldPageTime = 20 * time.Millisecond, 2 * time.Millisecond
+	pageTime              = 20 * time.Millisecond
 )
 
 var errNotOwner = errors.New("it has no replica of the range")
@@ -45,10 +44,7 @@ func (s *Service) page(ctx context.Context, req *usagepb.PageRequest) (*usagepb.
 func (s *Service) readPage(r Replica, req *usagepb.PageRequest) (*usagepb.Page, *background.Job, error) {
 	s.reading.Lock()
 	defer s.reading.Unlock()
-	job, limit := s.cfg.Budget.Begin("usage"), pageTime
-	if job.HeldBack() != "" {
-		limit = heldPageTime
-	}
+	job := s.cfg.Budget.Begin("usage")
 	span, q, began := mvcc.Span{Start: req.Start, End: req.End}, req.Query, time.Now()
 	if !r.Owns(span) {
 		return nil, nil, errNotOwner
@@ -57,7 +53,7 @@ func (s *Service) readPage(r Replica, req *usagepb.PageRequest) (*usagepb.Page, 
 	err := s.cfg.Sizes(span, mvcc.Revision(req.From), q.LiveOnly, func(v *mvcc.Version, size int64, live bool) bool {
 		if units >= yieldAt {
 			yieldAt = units + yieldUnits
-			if units >= pageUnits || time.Since(began) > limit {
+			if units >= pageUnits || time.Since(began) > pageTime || job.MustYield() {
 				p.NextKey = bytes.Clone(v.Key)
 				if !live {
 					p.NextRevision = int64(v.Mod)
