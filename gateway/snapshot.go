@@ -19,6 +19,7 @@ import (
 
 	"braid/gateway/auth"
 	"braid/gateway/dbfile"
+	"braid/internal/backoff"
 	"braid/mvcc"
 	"braid/router"
 	"braid/watchsvc"
@@ -37,6 +38,7 @@ const (
 	// snapshotStepTimeout is how long a snapshot waits for one page while the placement group has a quorum. It
 	// outlasts a region's large operation.
 	snapshotStepTimeout = 5 * time.Minute
+	snapshotLogEvery    = 10 * time.Second
 )
 
 // Snapshot sends the store as the database file of an etcd that was compacted at the revision of the
@@ -101,6 +103,7 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	}()
 	file.Job = cfg.Background.Begin("snapshot")
 	log.Info("creating a database snapshot")
+	defer m.logSnapshotProgress(ctx, log)()
 	var meta dbfile.Meta
 	if !local {
 		local, err = m.orLocal(ctx, func(ctx context.Context) (err error) {
@@ -154,6 +157,18 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	m.s.metrics.snapshots.Observe(time.Since(began).Seconds())
 	log.Info("successfully sent database snapshot to client", zap.Duration("took", time.Since(began)))
 	return nil
+}
+
+// logSnapshotProgress tells the operator what etcd's responses have no field for, until stop is called.
+func (m *maintenanceServer) logSnapshotProgress(ctx context.Context, log *zap.Logger) (stop func()) {
+	ctx, stop = context.WithCancel(ctx)
+	m.s.receivers.Go(func() {
+		for began := time.Now(); backoff.Sleep(ctx, snapshotLogEvery) == nil; {
+			log.Info("database snapshot in progress", zap.Duration("elapsed", time.Since(began)),
+				zap.String("held-back-by", string(m.s.cfg.Background.HeldBack())))
+		}
+	})
+	return stop
 }
 
 // checkSpace refuses a snapshot that cannot fit, before it has filled the disk. If the size is unknown, the file's own

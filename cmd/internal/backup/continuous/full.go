@@ -18,6 +18,7 @@ import (
 	"braid/cmd/internal/backup/objstore"
 	"braid/cmd/internal/backup/repository"
 	"braid/cmd/internal/backup/snapfile"
+	"braid/internal/background"
 	"braid/mvcc"
 )
 
@@ -29,13 +30,15 @@ func (s *service) takeFull(ctx context.Context, position repository.Position, en
 	s.Logger.Info("starting full backup")
 	id, store := s.writer.BeginFull()
 	began, sometimes := time.Now(), rate.Sometimes{Interval: 30 * time.Second}
+	var heldBack background.Cause
 	o := backup.Options{Keys: s.Keys, RangeBytes: s.RangeBytes, Progress: func(done, total int64) {
 		if time.Since(began) > sometimes.Interval {
 			sometimes.Do(func() {
-				s.Logger.Info("full backup in progress", zap.Int64("keys", done), zap.Int64("estimated-keys", total))
+				s.Logger.Info("full backup in progress", zap.Int64("keys", done), zap.Int64("estimated-keys", total), zap.String("held-back-by", string(heldBack)))
 			})
 		}
 	}}
+	o.HeldBack = func(cause background.Cause) { heldBack = cause }
 	m, err := s.saveFull(ctx, store, o)
 	if err == nil && mvcc.Revision(m.Revision) < end {
 		err = fmt.Errorf("the source went back from revision %d to %d", end, m.Revision)

@@ -132,7 +132,8 @@ func (c *Collector) withProgress(ctx context.Context, stage string, run func() e
 		for task.Sleep(ctx, progressLogEvery) == nil {
 			m := c.cfg.Engine.Metrics()
 			c.cfg.Logger.Info("defragmentation in progress", zap.String("stage", stage), zap.Int64("logical-bytes", m.LogicalBytes),
-				zap.Int64("rewritten-bytes", m.CompactedBytes-before), zap.Int64("physical-bytes", c.cfg.Space.Status().Physical))
+				zap.Int64("rewritten-bytes", m.CompactedBytes-before), zap.Int64("physical-bytes", c.cfg.Space.Status().Physical),
+				zap.String("held-back-by", string(c.cfg.Budget.HeldBack())))
 		}
 	})
 	return run()
