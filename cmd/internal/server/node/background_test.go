@@ -10,17 +10,30 @@ import (
 	"sync/atomic"
 	"testing"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
+	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/corruption/integrity/verifyclient"
+	"braid/mvcc"
 )
 
 // newStarvedCluster starts three nodes on which a job that the background budget holds back sleeps for hours. A client of
 // the first keeps writing, and written counts its puts of 4 KiB.
 func newStarvedCluster(t *testing.T) (c *testCluster, written *atomic.Int64) {
-	c, written = newCluster(t, 3), new(atomic.Int64)
+	c = newCluster(t, 3)
+	c.starve()
+	return c, c.startWriting()
+}
+
+func (c *testCluster) starve() {
 	c.tiny()
 	c.tune.backgroundCPUs = func() float64 { return 1e-7 }
+}
+
+func (c *testCluster) startWriting() (written *atomic.Int64) {
+	t, written := c.t, new(atomic.Int64)
 	c.start(c.nodes...)
 	ctx, cancel := context.WithCancel(t.Context())
 	client := c.nodes[0].client()
@@ -38,7 +51,7 @@ func newStarvedCluster(t *testing.T) (c *testCluster, written *atomic.Int64) {
 			}
 		}
 	})
-	return c, written
+	return written
 }
 
 func (c *testCluster) awaitWrites(written *atomic.Int64, puts int64) {
@@ -113,4 +126,123 @@ func TestBudgetDoesNotDelayACopyThatAQuorumNeeds(t *testing.T) {
 	}
 	c.stop(second)
 	c.awaitWrites(written, 200)
+}
+
+// beginCollection compacts more history than MVCC GC can remove in one slice, and returns the compaction revision.
+func (n *testNode) beginCollection() mvcc.Revision {
+	n.t.Helper()
+	client, puts := n.client(), make([]clientv3.Op, 128)
+	for i := range puts {
+		puts[i] = clientv3.OpPut(fmt.Sprint("old/", i), "")
+	}
+	var rev int64
+	for range 200 {
+		rev = mustDo[*clientv3.TxnResponse](n.t)(client.Txn(within(n.t)).Then(puts...).Commit()).Header.Revision
+	}
+	n.compact(rev, false)
+	return mvcc.Revision(rev)
+}
+
+func (c *testCluster) awaitHeldCollection(rev mvcc.Revision, written *atomic.Int64) {
+	c.t.Helper()
+	c.awaitWrites(written, 200)
+	for _, n := range c.nodes {
+		c.eventually("MVCC GC is held back", func() bool { return n.n.background.HeldBack() != "" })
+		if n.collected() >= rev {
+			c.t.Fatalf("MVCC GC was not held back on %s", n.cfg.Name)
+		}
+	}
+}
+
+func TestBudgetDoesNotDelayWhatFreesADisk(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.starve()
+	first, last := c.nodes[0], c.nodes[2]
+	disk := last.limitDisk(16 << 30)
+	written := c.startWriting()
+	rev := first.beginCollection()
+	c.awaitHeldCollection(rev, written)
+
+	headroom := last.n.space.Data.Sample().Headroom
+	disk.foreign.Add(disk.available() - headroom*5/2)
+	c.eventually("the member that is short of space collects", func() bool { return last.collected() >= rev })
+	mustDo[*clientv3.DefragmentResponse](t)(last.client().Defragment(within(t), last.cfg.AdvertiseClientURLs[0].Host))
+	if first.collected() >= rev {
+		t.Fatal("a member with space was not held back")
+	}
+	disk.foreign.Add(disk.available() - headroom*3/4)
+	c.eventually("a full disk ends the wait on every member", func() bool { return first.collected() >= rev })
+}
+
+func TestBudgetDoesNotLetGarbagePileUp(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	c, written := newStarvedCluster(t)
+	first := c.nodes[0]
+	rev := first.beginCollection()
+	c.awaitHeldCollection(rev, written)
+	later := rev
+	c.eventually("a later compaction hurries MVCC GC", func() bool {
+		later++ // a collection may begin after the first of them
+		c.awaitWrites(written, 1)
+		first.compact(int64(later), false)
+		return first.collected() >= rev
+	})
+}
+
+// Continuous backups read the same stream as standbys.
+func TestBudgetDoesNotDelayAChangeStream(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	sources := newCluster(t, 1)
+	sources.starve()
+	source := sources.nodes[0]
+	var clients atomic.Bool
+	sources.tune.backgroundCPUs = func() float64 {
+		if clients.Load() {
+			return 1e-7
+		}
+		return 1 // for the standby's snapshot
+	}
+	written := sources.startWriting()
+	standbys := newCluster(t, 1, func(cfg *config.Config) { cfg.Standby.Source = source.cfg.ListenClientURLs })
+	standbys.starve()
+	standby := standbys.nodes[0]
+	standbys.start(standby)
+	follow := func(rev int64) {
+		standbys.eventually("the standby follows", func() bool { return standby.n.standby.Report().Revision >= rev })
+	}
+	follow(source.put("k", ""))
+	clients.Store(true)
+	sources.awaitHeldCollection(source.beginCollection(), written)
+	sources.awaitWrites(written, 600)
+	follow(source.put("k", ""))
+}
+
+func TestLogShowsWhatHoldsEtcdsCommandsBack(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	c, written := newStarvedCluster(t)
+	first := c.nodes[0]
+	c.awaitHeldCollection(first.beginCollection(), written)
+	ctx, cancel := context.WithCancel(within(t))
+	var defragmenting sync.WaitGroup
+	defer defragmenting.Wait()
+	defer cancel()
+	maintenance := pb.NewMaintenanceClient(first.conn)
+	mustDo[pb.Maintenance_SnapshotClient](t)(maintenance.Snapshot(ctx, &pb.SnapshotRequest{}))
+	defragmenting.Go(func() {
+		_, err := maintenance.Defragment(ctx, &pb.DefragmentRequest{})
+		if ctx.Err() == nil {
+			t.Errorf("the defragmentation has ended with %v", err)
+		}
+	})
+	for _, message := range []string{"database snapshot in progress", "defragmentation in progress"} {
+		c.eventually("the log has a cause with: "+message, func() bool {
+			lines := first.logs.FilterMessage(message).FilterFieldKey("held-back-by")
+			return lines.Len() > lines.FilterField(zap.String("held-back-by", "")).Len()
+		})
+	}
 }

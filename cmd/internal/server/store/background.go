@@ -8,6 +8,7 @@ import (
 
 	"braid/internal/background"
 	"braid/internal/raftid"
+	"braid/pd/membership"
 	"braid/pd/pdpb"
 	"braid/raftstore/standing"
 )
@@ -54,7 +55,7 @@ func (s *Store) urgency() (u background.Urgency) {
 			return background.Urgent
 		}
 		if i := slices.IndexFunc(regions, func(r pdpb.Descriptor) bool { return r.ID == snapshot.Group }); i >= 0 {
-			u = max(u, copyUrgency(&regions[i], snapshot.To, s.votersBeforeLoss(), c.Network.Standing))
+			u = max(u, copyUrgency(&regions[i], snapshot.To, votersBeforeLoss(c.Peers.Table(), c.Oracle.Directory().RegionReplicas()), c.Network.Standing))
 		}
 	}
 	return u
@@ -65,13 +66,17 @@ func (s *Store) lacksReplica(region pdpb.Descriptor) bool {
 	return placed && s.cfg.Host.Get(region.ID) == nil
 }
 
-// votersBeforeLoss returns the voters below which a region may have lost some. Regions of a cluster that has never
-// removed a member have fewer only because it is still growing.
-func (s *Store) votersBeforeLoss() int {
-	if len(s.cfg.Peers.Table().Removed) == 0 {
+// votersBeforeLoss returns the voters below which a region may have lost some. If every removed member has a finished
+// replacement, regions have fewer only because the cluster is growing.
+func votersBeforeLoss(table *pdpb.Cluster, replicas int) int {
+	unreplaced := func(id raftid.StoreID) bool {
+		m, listed := table.Member(membership.ReplacementID(table, id))
+		return !listed || m.State != pdpb.MemberVoter || m.Leaving
+	}
+	if !slices.ContainsFunc(table.Removed, unreplaced) {
 		return 0
 	}
-	return s.cfg.Oracle.Directory().RegionReplicas()
+	return min(replicas, membership.VotingMembers(table))
 }
 
 // copyUrgency lets the sender and the receiver of a copy come to the same result, each from what it knows.

@@ -2,10 +2,10 @@ package store
 
 import (
 	"testing"
-	"time"
 
 	"braid/internal/background"
 	"braid/internal/raftid"
+	"braid/pd/membership"
 	"braid/pd/pdpb"
 	"braid/raftstore/standing"
 )
@@ -40,21 +40,30 @@ func TestCopyUrgency(t *testing.T) {
 	}
 }
 
-func TestGCUrgency(t *testing.T) {
+func TestVotersBeforeLoss(t *testing.T) {
+	const removed = 9
+	successor := pdpb.Store{ID: membership.ReplacementID(&pdpb.Cluster{}, removed)}
 	for _, c := range []struct {
-		name                  string
-		needsSpace, overtaken bool
-		earlier, running      time.Duration
-		want                  background.Urgency
+		name    string
+		removed []raftid.StoreID
+		fifth   pdpb.Member
+		want    int
 	}{
-		{"one large collection", false, false, 0, time.Hour, background.Planned},
-		{"the next compaction has just come", false, true, 0, time.Second, background.Planned},
-		{"it has fallen behind", false, true, 0, time.Minute, background.Urgent},
-		{"collections follow each other", false, true, gcBehindMax, time.Second, background.Urgent},
-		{"the disk fills", true, false, 0, 0, background.Urgent},
+		{"nothing was removed", nil, pdpb.Member{Store: pdpb.Store{ID: 5}, State: pdpb.MemberPromoting}, 0},
+		{"a finished replacement", []raftid.StoreID{removed}, pdpb.Member{Store: successor}, 0},
+		{"an unfinished one", []raftid.StoreID{removed}, pdpb.Member{Store: successor, State: pdpb.MemberPromoting}, 5},
+		{"one of two members is replaced", []raftid.StoreID{8, removed}, pdpb.Member{Store: successor}, 5},
+		{"the replacement leaves too", []raftid.StoreID{removed}, pdpb.Member{Store: successor, Leaving: true}, 4},
+		{"any member may be a successor", []raftid.StoreID{removed}, pdpb.Member{Store: pdpb.Store{ID: 5}, State: pdpb.MemberPromoting}, 5},
+		{"a learner is none", []raftid.StoreID{removed}, pdpb.Member{Store: pdpb.Store{ID: 5}, State: pdpb.MemberLearner}, 4},
 	} {
-		if got := gcUrgency(c.needsSpace, c.earlier, c.running, c.overtaken); got != c.want {
-			t.Errorf("%s: the urgency is %d, want %d", c.name, got, c.want)
+		c.fifth.Started = true
+		table := &pdpb.Cluster{Removed: c.removed, Members: []pdpb.Member{c.fifth}}
+		for id := range raftid.StoreID(4) {
+			table.Members = append(table.Members, pdpb.Member{Store: pdpb.Store{ID: id + 1}, Started: true})
+		}
+		if got := votersBeforeLoss(table, 5); got != c.want {
+			t.Errorf("%s: %d voters, want %d", c.name, got, c.want)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -19,8 +18,6 @@ type Collector struct {
 	disk     *Disk
 	reclaims chan reclaimRequest
 	defrags  *defragQueue
-	// behind is the time.Duration for which collections have followed each other without a rest.
-	behind atomic.Int64
 }
 
 // collectLoop runs MVCC garbage collection and the periodic flush.
@@ -44,9 +41,6 @@ func (c *Collector) collectLoop(ctx context.Context, wake <-chan struct{}) {
 		began := time.Now()
 		rev, st, err := c.cfg.Host.Collect(ctx, floor, began.Sub(origin))
 		took := time.Since(began)
-		if c.behind.Add(int64(took)); took < c.cfg.GCGrace { // after a longer one, the next compaction may be due already
-			c.behind.Store(0)
-		}
 		if st.Visited > 0 {
 			c.observe(st, took)
 		}
@@ -75,11 +69,14 @@ func (c *Collector) collectLoop(ctx context.Context, wake <-chan struct{}) {
 // disk blocks the engine: further deletions would take the space that an LSM compaction needs, and then stop all writes.
 // Waiting instead would keep the spans held, so a replica that moves away could not free its data.
 func (c *Collector) Pacer(ctx context.Context) func() error {
-	start, floor := time.Now(), c.cfg.Oracle.Mark().Floor
+	began, floor := time.Now(), c.cfg.Oracle.Mark().Floor
 	job := c.cfg.Budget.BeginWith("mvcc-gc", func() background.Urgency {
-		return gcUrgency(c.NeedsSpace(), time.Duration(c.behind.Load()), time.Since(start), c.cfg.Oracle.Mark().Floor > floor)
+		// A collection that a later compaction waits for has fallen behind, and garbage would pile up without a bound.
+		if c.NeedsSpace() || c.cfg.Oracle.Mark().Floor > floor {
+			return background.Urgent
+		}
+		return background.Planned
 	})
-	began := start
 	return func() error {
 		c.cfg.Metrics.CompactionChunkMillis.Observe(1000 * time.Since(began).Seconds())
 		err := job.Pause(ctx)
@@ -89,18 +86,6 @@ func (c *Collector) Pacer(ctx context.Context) func() error {
 		began = time.Now()
 		return err
 	}
-}
-
-// gcBehindMax bounds the garbage that a sustained load piles up while MVCC GC is held back.
-const gcBehindMax = 15 * time.Second
-
-// gcUrgency takes the time of the collections that this one has followed without a rest, its own time so far, and
-// whether a later compaction waits for it. One large collection stays within the budget, however long it takes.
-func gcUrgency(needsSpace bool, earlier, running time.Duration, overtaken bool) background.Urgency {
-	if needsSpace || overtaken && earlier+running > gcBehindMax {
-		return background.Urgent
-	}
-	return background.Planned
 }
 
 // NeedsSpace reports whether a slow collection could end in NOSPACE.
