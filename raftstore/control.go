@@ -73,9 +73,9 @@ func controlFields(kind ControlKind) int {
 	return 6
 }
 
-func appendControl(b []byte, group raftid.GroupID, c Control) []byte {
+func addControl(batch *raftwire.Builder, group raftid.GroupID, c Control) {
 	fields := [...]uint64{uint64(c.Kind), uint64(c.From), uint64(c.To), c.Term, c.Index, c.LogTerm, uint64(c.State), c.Applied}
-	return raftwire.AppendControl(b, group, fields[:controlFields(c.Kind)]...)
+	batch.AddControl(group, fields[:controlFields(c.Kind)]...)
 }
 
 func decodeControl(body []byte) (c Control, err error) {

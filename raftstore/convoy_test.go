@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/internal/cursor"
 	"braid/internal/raftid"
 	"braid/raftstore/raftwire"
 	"braid/raftstore/standing"
@@ -22,7 +23,7 @@ import (
 type convoyNode struct {
 	id       raftid.StoreID
 	peers    map[raftid.StoreID]*convoyNode
-	receive  func(raftid.StoreID, []byte)
+	receive  func(raftid.StoreID, cursor.Pieces)
 	convoys  atomic.Int32 // received batches with messages of two regions and pd
 	deferred atomic.Int32 // records of regions that started no write
 	ordinary atomic.Int64 // bytes that it has sent without pd's priority
@@ -31,27 +32,30 @@ type convoyNode struct {
 	machines map[raftid.GroupID]*scripted
 }
 
-func (n *convoyNode) SendRaft(to raftid.StoreID, urgent bool, b []byte) bool {
+func (n *convoyNode) SendRaft(to raftid.StoreID, urgent bool, pieces ...[]byte) bool {
+	b := cursor.NewPieces(pieces...)
 	if !urgent {
-		n.ordinary.Add(int64(len(b)))
+		n.ordinary.Add(int64(b.Len()))
 	}
-	if batch, err := raftwire.NewBatch(b); err == nil && len(convoyOf(*batch)) == 2 {
+	if batch, err := raftwire.NewBatch(b); err == nil && len(convoyOf(batch)) == 2 {
 		n.peers[to].convoys.Add(1)
 	}
 	n.peers[to].receive(n.id, b)
 	return true
 }
 
-func (n *convoyNode) SendHeartbeats(to raftid.StoreID, b []byte) bool { return n.SendRaft(to, true, b) }
+func (n *convoyNode) SendHeartbeats(to raftid.StoreID, b ...[]byte) bool {
+	return n.SendRaft(to, true, b...)
+}
 
-func (n *convoyNode) OnUp(func(raftid.StoreID))                 {}
-func (n *convoyNode) Alive(raftid.StoreID) bool                 { return true }
-func (n *convoyNode) Blocked(raftid.StoreID) bool               { return false }
-func (n *convoyNode) DropBacklogs()                             {}
-func (n *convoyNode) Standing(raftid.StoreID) standing.Standing { return standing.Normal }
-func (n *convoyNode) LocalIsLastChoice() bool                   { return false }
-func (n *convoyNode) HandleRaft(f func(raftid.StoreID, []byte)) { n.receive = f }
-func (n *convoyNode) OnDown(func(raftid.StoreID))               {}
+func (n *convoyNode) OnUp(func(raftid.StoreID))                        {}
+func (n *convoyNode) Alive(raftid.StoreID) bool                        { return true }
+func (n *convoyNode) Blocked(raftid.StoreID) bool                      { return false }
+func (n *convoyNode) DropBacklogs()                                    {}
+func (n *convoyNode) Standing(raftid.StoreID) standing.Standing        { return standing.Normal }
+func (n *convoyNode) LocalIsLastChoice() bool                          { return false }
+func (n *convoyNode) HandleRaft(f func(raftid.StoreID, cursor.Pieces)) { n.receive = f }
+func (n *convoyNode) OnDown(func(raftid.StoreID))                      {}
 func (n *convoyNode) HandleSnapshot(func(context.Context, raftid.StoreID, raftid.GroupID, []byte, io.Reader) error) {
 }
 
@@ -232,7 +236,7 @@ type laneRecorder struct {
 	urgent []bool
 }
 
-func (l *laneRecorder) SendRaft(_ raftid.StoreID, urgent bool, _ []byte) bool {
+func (l *laneRecorder) SendRaft(_ raftid.StoreID, urgent bool, _ ...[]byte) bool {
 	l.urgent = append(l.urgent, urgent)
 	return true
 }

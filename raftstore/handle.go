@@ -66,7 +66,7 @@ func (g *Group) Propose(data []byte) (index, term uint64, err error) {
 		return 0, 0, ErrDropped
 	}
 	g.wake()
-	if err := g.rn.Propose(data); err != nil {
+	if err := g.rn.Propose(data); err != nil { // which clones the entry
 		return 0, 0, ErrDropped
 	}
 	g.last++

@@ -32,7 +32,7 @@ type Handle interface {
 	TermAt(index uint64) (uint64, bool)
 	// Entries returns entries [lo, hi) up to about maxBytes, at least one.
 	Entries(lo, hi uint64, maxBytes uint64) ([]*raftpb.Entry, error)
-	// Propose appends data to the log as its next entry and returns where. The entry is at
+	// Propose appends a copy of data to the log as its next entry and returns where. The entry is at
 	// LastIndex()+1 of the current term: evaluation and proposal are one step (E1).
 	Propose(data []byte) (index, term uint64, err error)
 	// ReadIndex asks raft to confirm the quorum; the answer comes in Update.ReadStates.

@@ -14,24 +14,25 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
+	"braid/internal/cursor"
 	"braid/internal/raftid"
 )
 
 // Transport is what a store needs of the network. Package transport has the real one.
 type Transport interface {
 	// SendRaft queues a batch for a store, those that are urgent before others. It never
-	// blocks; false means that the batch was dropped.
-	SendRaft(to raftid.StoreID, urgent bool, batch []byte) bool
+	// blocks; false means that the batch was dropped. Its pieces never change.
+	SendRaft(to raftid.StoreID, urgent bool, batch ...[]byte) bool
 	// SendHeartbeats is SendRaft for heartbeats and votes. They do not wait behind entries, which on
 	// a narrow link would cause elections.
-	SendHeartbeats(to raftid.StoreID, batch []byte) bool
+	SendHeartbeats(to raftid.StoreID, batch ...[]byte) bool
 	// SendSnapshot streams a snapshot and returns after the receiver took or refused it.
 	SendSnapshot(ctx context.Context, to raftid.StoreID, group raftid.GroupID, header []byte, src func(io.Writer) error) error
 	// HandleRaft, HandleSnapshot and OnDown register the receiver. A handler of batches is
 	// called on the stream's goroutine and keeps nothing of the batch; a snapshot's handler
 	// reads until io.EOF, and its error refuses the snapshot; OnDown is called when a store has
 	// fallen silent or has come back as another process.
-	HandleRaft(func(from raftid.StoreID, batch []byte))
+	HandleRaft(func(from raftid.StoreID, batch cursor.Pieces))
 	HandleSnapshot(func(ctx context.Context, from raftid.StoreID, group raftid.GroupID, header []byte, r io.Reader) error)
 	OnDown(func(raftid.StoreID))
 	// OnUp registers a listener that is called after Alive has become true for a store.

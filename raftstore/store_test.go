@@ -18,10 +18,14 @@ import (
 	"braid/internal/raftid"
 	"braid/raftstore/raftmem"
 	"braid/raftstore/transport"
+	"braid/raftstore/transport/transporttest"
 	"braid/raftstore/wal"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	transporttest.OverwriteReleasedBuffers()
+	goleak.VerifyTestMain(m)
+}
 
 // lockedToy is a toy that a test may look into while a store drives it.
 type lockedToy struct {

@@ -106,7 +106,9 @@ func (t *toy) Work(h Handle) bool {
 	t.reads = nil
 	for _, q := range t.queue {
 		last := h.LastIndex()
-		index, term, err := h.Propose([]byte(q))
+		data := []byte(q)
+		index, term, err := h.Propose(data)
+		clear(data) // regions reuse it, so the Raft library must go on copying proposals
 		switch {
 		case errors.Is(err, ErrDropped):
 			t.dropped++

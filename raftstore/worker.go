@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
+	"braid/internal/cursor"
 	"braid/internal/raftid"
 	"braid/raftstore/raftwire"
 )
@@ -121,7 +122,7 @@ func keepsLeader(t raftpb.MessageType) bool {
 }
 
 type outBatch struct {
-	b      []byte
+	raftwire.Builder
 	urgent bool
 	// catchUp means that the batch has entries of earlier turns, which only a follower that lags still needs.
 	catchUp bool
@@ -272,7 +273,7 @@ func (b *outbox) add(r *replica, out *Output) {
 	for _, m := range out.Messages {
 		to := raftid.ReplicaID(m.GetTo())
 		if batch := b.batch(r, to, keepsLeader(m.GetType())); batch != nil {
-			batch.b = raftwire.AppendItem(batch.b, r.id, m)
+			batch.AddMessage(r.id, m)
 			if m.GetType() == raftpb.MsgApp {
 				batch.apps = append(batch.apps, unsent{r, to})
 				batch.catchUp = batch.catchUp || len(m.GetEntries()) > 0 && m.GetIndex() < r.lastBeforeTurn
@@ -284,7 +285,7 @@ func (b *outbox) add(r *replica, out *Output) {
 		// A heartbeat that arrived after the request to sleep would wake the follower again. A resignation
 		// must overtake the entries that are stuck.
 		if batch := b.batch(r, c.To, c.Kind == ControlQuiesce || c.Kind == ControlResigned); batch != nil {
-			batch.b = appendControl(batch.b, r.id, c)
+			addControl(&batch.Builder, r.id, c)
 			b.store.stats.messages.Add(1)
 		}
 	}
@@ -304,21 +305,18 @@ func (b *outbox) batch(r *replica, to raftid.ReplicaID, heartbeats bool) *outBat
 		batch = new(outBatch)
 		b.batches[id] = batch
 	}
-	if len(batch.b) > 0 && (len(batch.b) > batchBytes || r.urgent != batch.urgent && !b.mixed) {
+	if batch.Len() > 0 && (batch.Len() > batchBytes || r.urgent != batch.urgent && !b.mixed) {
 		// A cut that overtook its entries would time out the sooner. But a slow follower's backlog must not fill pd's lane.
 		batch.urgent = batch.urgent || b.mixed && !batch.catchUp
 		b.send(id, batch)
 	}
 	batch.urgent = r.urgent
-	if len(batch.b) == 0 {
-		batch.b = raftwire.AppendBatchHeader(make([]byte, 0, 512))
-	}
 	return batch
 }
 
 func (b *outbox) flush() {
 	for id, batch := range b.batches {
-		if len(batch.b) > 0 {
+		if batch.Len() > 0 {
 			b.send(id, batch)
 		}
 	}
@@ -326,9 +324,10 @@ func (b *outbox) flush() {
 
 func (b *outbox) send(to destination, batch *outBatch) {
 	b.store.stats.batches.Add(1)
+	pieces := batch.Take()
 	if to.heartbeats {
-		b.store.cfg.Transport.SendHeartbeats(to.store, batch.b) // Raft repeats what is dropped, or lets a transfer time out
-	} else if !b.store.cfg.Transport.SendRaft(to.store, batch.urgent, batch.b) {
+		b.store.cfg.Transport.SendHeartbeats(to.store, pieces...) // Raft repeats what is dropped, or lets a transfer time out
+	} else if !b.store.cfg.Transport.SendRaft(to.store, batch.urgent, pieces...) {
 		for _, u := range batch.apps {
 			u.r.post(func(m *mail) {
 				if len(m.in.Unreachable) < controlsMax {
@@ -338,18 +337,18 @@ func (b *outbox) send(to destination, batch *outBatch) {
 		}
 	}
 	clear(batch.apps)
-	batch.b, batch.apps, batch.catchUp = nil, batch.apps[:0], false // the transport keeps the bytes
+	batch.apps, batch.catchUp = batch.apps[:0], false
 }
 
 // receive takes a batch from another store.
-func (s *Store) receive(from raftid.StoreID, b []byte) {
+func (s *Store) receive(from raftid.StoreID, b cursor.Pieces) {
 	batch, err := raftwire.NewBatch(b)
 	if err != nil {
 		s.log.Warn("rejected a batch of Raft messages", zap.Stringer("from", from), zap.Error(err))
 		return
 	}
 	// A convoy is scheduled once all of it is in the mailboxes.
-	convoy := convoyOf(*batch)
+	convoy := convoyOf(batch)
 	if convoy != nil {
 		defer s.summon(convoy, nil)
 	}
@@ -378,16 +377,16 @@ func (s *Store) receiveItem(from raftid.StoreID, r *replica, it raftwire.Item, s
 	ok := true
 	switch it.Kind {
 	case raftwire.KindMessage:
-		m, err := raftwire.DecodeMessage(it.Body)
+		m, err := it.Message()
 		if err != nil {
 			return err
 		}
 		if m.GetType() == raftpb.MsgSnap {
 			return nil // snapshots have streams of their own
 		}
-		ok = r.deliver(from, m, len(it.Body), schedule)
+		ok = r.deliver(from, m, it.Body.Len(), schedule)
 	case raftwire.KindControl:
-		c, err := decodeControl(it.Body)
+		c, err := decodeControl(it.Body.View())
 		if err != nil {
 			return err
 		}

@@ -14,8 +14,8 @@ type twoStreams struct {
 	frames, heartbeats int
 }
 
-func (s *twoStreams) SendRaft(raftid.StoreID, bool, []byte) bool { s.frames++; return true }
-func (s *twoStreams) SendHeartbeats(raftid.StoreID, []byte) bool { s.heartbeats++; return true }
+func (s *twoStreams) SendRaft(raftid.StoreID, bool, ...[]byte) bool { s.frames++; return true }
+func (s *twoStreams) SendHeartbeats(raftid.StoreID, ...[]byte) bool { s.heartbeats++; return true }
 
 // The heartbeat tells the target that it was promoted. If the transfer arrived first, it would be ignored (G6).
 func TestTransferTravelsWithItsHeartbeat(t *testing.T) {

@@ -41,7 +41,7 @@ func (a *applier) sizeOf(it *pdpb.Item, entries []entryInfo) (size int) {
 	}
 	for i := range it.Decisions {
 		if j, ok := a.prepared(it.Decisions[i].Attempt); ok {
-			size += len(a.pos.Prepared[j].Encoded())
+			size += a.pos.Prepared[j].Size()
 		}
 	}
 	return size

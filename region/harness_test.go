@@ -95,7 +95,7 @@ func (f *fakeLog) Propose(data []byte) (uint64, uint64, error) {
 		f.drop = false
 		return 0, 0, raftstore.ErrDropped
 	}
-	e := &raftpb.Entry{Term: new(f.role.Term), Index: new(f.LastIndex() + 1), Data: data}
+	e := &raftpb.Entry{Term: new(f.role.Term), Index: new(f.LastIndex() + 1), Data: slices.Clone(data)}
 	f.put(e)
 	return e.GetIndex(), e.GetTerm(), nil
 }

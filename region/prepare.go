@@ -321,7 +321,7 @@ func (ld *leader) proposePrepares(h raftstore.Handle, list []*Prepare) (taken in
 	e := regionpb.Entry{Term: p.term, Index: p.index, Fence: ld.fence()}
 	bytes, bytesPrepared := 0, 0
 	for i := range ld.pos().Prepared {
-		bytesPrepared += len(ld.pos().Prepared[i].Encoded())
+		bytesPrepared += ld.pos().Prepared[i].Size()
 	}
 	var used []*lock
 	for _, q := range list {
@@ -338,7 +338,7 @@ func (ld *leader) proposePrepares(h raftstore.Handle, list []*Prepare) (taken in
 		l.attempt = q.Request.Attempt
 		x := regionpb.Prepared{Attempt: l.attempt, Participants: q.Request.Participants, Locks: l.spans,
 			Effects: q.Request.Effects, Subs: q.Request.Subs, Records: q.Request.Records}
-		size, refusal := len(x.Encoded()), regionpb.Code(0)
+		size, refusal := x.Size(), regionpb.Code(0)
 		if size > ld.lim.CommandBytesMax {
 			refusal = regionpb.TooLarge
 		} else if bytesPrepared+bytes+size > ld.lim.PreparedBytesMax && bytesPrepared+bytes > 0 {

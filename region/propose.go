@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/internal/scratch"
 	"braid/internal/stage"
 	"braid/pd/pdpb"
 	"braid/raftstore"
@@ -146,6 +147,7 @@ func (ld *leader) beginEvaluation() {
 // propose appends an entry to the log, at the index and term in its header. It returns false if Raft dropped it.
 func (ld *leader) propose(h raftstore.Handle, p *proposal, e *regionpb.Entry) bool {
 	data := e.Encode()
+	defer scratch.Put(&data)
 	index, term, err := h.Propose(data)
 	if err != nil {
 		if !errors.Is(err, raftstore.ErrDropped) {

@@ -23,7 +23,7 @@ type entryBox struct {
 	term, index uint64
 }
 
-// DecodeMessage decodes a message. What it returns does not refer to b.
+// DecodeMessage decodes a message. Only the data of its entries refers to b.
 func DecodeMessage(b []byte) (*raftpb.Message, error) {
 	r := reader{cursor.New(b)}
 	box := new(messageBox)
@@ -81,9 +81,6 @@ func (r *reader) entries() []*raftpb.Entry {
 	}
 	boxes := make([]entryBox, n)
 	out := make([]*raftpb.Entry, n)
-	// One copy holds all data: a log's cache must not keep a whole frame for a short entry, nor
-	// one allocation for each.
-	size := 0
 	for i := range boxes {
 		x := &boxes[i]
 		bits := r.Byte()
@@ -105,20 +102,8 @@ func (r *reader) entries() []*raftpb.Entry {
 		}
 		if bits&entryData != 0 {
 			x.e.Data = r.Bytes()
-			size += len(x.e.Data)
 		}
 		out[i] = &x.e
-	}
-	if r.Failed() {
-		return nil
-	}
-	data := make([]byte, 0, size)
-	for _, e := range out {
-		if e.Data != nil {
-			at := len(data)
-			data = append(data, e.Data...)
-			e.Data = data[at:len(data):len(data)]
-		}
 	}
 	return out
 }

@@ -11,133 +11,18 @@
 package raftwire
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
-	"fmt"
-	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
-
-	"braid/internal/cursor"
-	"braid/internal/raftid"
 )
 
 // Version is the first byte of every batch and snapshot header.
 const Version = 1
 
-// Kind says what an item of a batch is.
-type Kind uint8
-
-// The kinds of items.
-const (
-	KindMessage Kind = 1
-	KindControl Kind = 2
-)
-
 // ErrMalformed is wrapped by every decoding error.
 var ErrMalformed = errors.New("raftwire: malformed")
-
-// AppendBatchHeader begins a batch.
-func AppendBatchHeader(b []byte) []byte { return append(b, Version) }
-
-// AppendItem adds one message of a group to a batch.
-func AppendItem(b []byte, group raftid.GroupID, m *raftpb.Message) []byte {
-	b = slices.Grow(b, messageSize(m))
-	b = binary.AppendUvarint(b, uint64(group))
-	b = append(b, byte(KindMessage))
-	// The length comes first and is known last: room for the usual, moved when more is needed.
-	at := len(b)
-	b = append(b, 0, 0, 0)
-	b = AppendMessage(b, m)
-	return putLength(b, at)
-}
-
-// messageSize is about what a message takes, so that its entries are not moved while they are encoded.
-func messageSize(m *raftpb.Message) int {
-	size := 64
-	for _, e := range m.Entries {
-		size += len(e.Data) + 32
-	}
-	return size
-}
-
-// AppendControl adds a message that raft does not know; its fields are the caller's.
-func AppendControl(b []byte, group raftid.GroupID, fields ...uint64) []byte {
-	b = binary.AppendUvarint(b, uint64(group))
-	b = append(b, byte(KindControl))
-	at := len(b)
-	b = append(b, 0, 0, 0)
-	for _, f := range fields {
-		b = binary.AppendUvarint(b, f)
-	}
-	return putLength(b, at)
-}
-
-// putLength writes the length of b[at+3:] into the three bytes at at, as a padded uvarint when it
-// fits, else after making room.
-func putLength(b []byte, at int) []byte {
-	n := uint64(len(b) - at - 3)
-	if n < 1<<21 {
-		b[at], b[at+1], b[at+2] = byte(n)|0x80, byte(n>>7)|0x80, byte(n>>14)
-		return b
-	}
-	var l [binary.MaxVarintLen64]byte
-	w := binary.PutUvarint(l[:], n)
-	b = slices.Insert(b, at+3, make([]byte, w-3)...)
-	copy(b[at:], l[:w])
-	return b
-}
-
-// Batch reads the items of a batch in order.
-type Batch struct {
-	r   cursor.Cursor
-	err error
-}
-
-// Item is one item of a batch. Body is valid as long as the batch's bytes are.
-type Item struct {
-	Group raftid.GroupID
-	Kind  Kind
-	Body  []byte
-}
-
-// NewBatch begins to read a batch.
-func NewBatch(b []byte) (*Batch, error) {
-	if len(b) == 0 || b[0] != Version {
-		return nil, fmt.Errorf("%w: batch version", ErrMalformed)
-	}
-	return &Batch{r: cursor.New(b[1:])}, nil
-}
-
-// Next returns the next item; ok is false at the end and on damage, which Err tells apart.
-func (b *Batch) Next() (it Item, ok bool) {
-	if b.err != nil || !b.r.More() {
-		return Item{}, false
-	}
-	it.Group = raftid.GroupID(b.r.Uvarint())
-	it.Kind = Kind(b.r.Byte())
-	it.Body = b.r.Bytes()
-	if b.r.Failed() {
-		b.err = fmt.Errorf("%w: batch item", ErrMalformed)
-		return Item{}, false
-	}
-	return it, true
-}
-
-// Err is what stopped Next, nil at the proper end.
-func (b *Batch) Err() error { return b.err }
-
-// Fields decodes a control's fields into out, which must all be there.
-func Fields(body []byte, out ...*uint64) error {
-	r := cursor.New(body)
-	for _, p := range out {
-		*p = r.Uvarint()
-	}
-	if r.Failed() || r.More() {
-		return fmt.Errorf("%w: control", ErrMalformed)
-	}
-	return nil
-}
 
 // The bits say which fields a message has; their order is that of the fields.
 const (
@@ -177,8 +62,28 @@ const (
 	snapBits = 1<<iota - 1
 )
 
-// AppendMessage encodes a message.
+// AppendMessage encodes a message outside a batch.
 func AppendMessage(b []byte, m *raftpb.Message) []byte {
+	w := Builder{own: b}
+	w.message(m)
+	return bytes.Join(w.Take(), nil)
+}
+
+func (w *Builder) message(m *raftpb.Message) {
+	w.own = appendHead(w.own, m)
+	for _, e := range m.Entries {
+		w.own = appendEntryHead(w.own, e)
+		if e.Data != nil {
+			w.entryData(e.Data)
+		}
+	}
+	if m.Snapshot != nil {
+		w.own = appendSnapshot(w.own, m.Snapshot)
+	}
+}
+
+// appendHead encodes all that precedes a message's entries.
+func appendHead(b []byte, m *raftpb.Message) []byte {
 	var bits uint64
 	set := func(have bool, bit uint64) {
 		if have {
@@ -213,17 +118,11 @@ func AppendMessage(b []byte, m *raftpb.Message) []byte {
 	}
 	if len(m.Entries) > 0 {
 		b = binary.AppendUvarint(b, uint64(len(m.Entries)))
-		for _, e := range m.Entries {
-			b = appendEntry(b, e)
-		}
-	}
-	if m.Snapshot != nil {
-		b = appendSnapshot(b, m.Snapshot)
 	}
 	return b
 }
 
-func appendEntry(b []byte, e *raftpb.Entry) []byte {
+func appendEntryHead(b []byte, e *raftpb.Entry) []byte {
 	var bits byte
 	if e.Type != nil {
 		bits |= entryType
@@ -246,9 +145,6 @@ func appendEntry(b []byte, e *raftpb.Entry) []byte {
 	}
 	if e.Index != nil {
 		b = binary.AppendUvarint(b, *e.Index)
-	}
-	if e.Data != nil {
-		b = appendBytes(b, e.Data)
 	}
 	return b
 }

@@ -2,10 +2,13 @@ package raftwire
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"braid/internal/cursor"
 )
 
 func samples() []*raftpb.Message {
@@ -17,7 +20,7 @@ func samples() []*raftpb.Message {
 		{Type: raftpb.MsgVoteResp.Enum(), To: u(1), From: u(2), Term: u(7), Reject: new(false), Vote: u(3)},
 		{Type: raftpb.MsgApp.Enum(), To: u(1), From: u(2), Term: u(7), Index: u(4), LogTerm: u(5), Commit: u(3), Entries: []*raftpb.Entry{
 			{}, {Term: u(7), Index: u(5), Data: []byte("abc")}, {Term: u(7), Index: u(6), Type: raftpb.EntryConfChangeV2.Enum(), Data: []byte{}},
-			{Term: u(7), Index: u(7), Data: bytes.Repeat([]byte("x"), 1000)},
+			{Term: u(7), Index: u(7), Data: bytes.Repeat([]byte("x"), 1000)}, {Data: bytes.Repeat([]byte("y"), sharedBytesMin)}, {Data: []byte("z")},
 		}},
 		{Type: raftpb.MsgSnap.Enum(), To: u(1), From: u(2), Term: u(7), Snapshot: &raftpb.Snapshot{}},
 		{Type: raftpb.MsgSnap.Enum(), To: u(1), From: u(2), Term: u(7), Snapshot: &raftpb.Snapshot{Data: []byte("state"), Metadata: &raftpb.SnapshotMetadata{
@@ -27,16 +30,16 @@ func samples() []*raftpb.Message {
 }
 
 func TestRoundTrip(t *testing.T) {
-	b := AppendBatchHeader(nil)
+	var b Builder
 	for i, m := range samples() {
 		got, err := DecodeMessage(AppendMessage(nil, m))
 		if err != nil || !proto.Equal(got, m) {
 			t.Fatalf("message %d: %v, %v, want %v", i, got, err, m)
 		}
-		b = AppendItem(b, 5, m)
-		b = AppendControl(b, 1<<50, 1, 2, 1<<63)
+		b.AddMessage(5, m)
+		b.AddControl(1<<50, 1, 2, 1<<63)
 	}
-	batch, err := NewBatch(b)
+	batch, err := NewBatch(cursor.NewPieces(b.Take()...))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,11 +48,11 @@ func TestRoundTrip(t *testing.T) {
 		if !ok || it.Group != 5 || it.Kind != KindMessage {
 			t.Fatalf("item %d: %v %v", i, it, ok)
 		}
-		if got, err := DecodeMessage(it.Body); err != nil || !proto.Equal(got, m) {
+		if got, err := it.Message(); err != nil || !proto.Equal(got, m) {
 			t.Fatalf("item %d: %v, %v", i, got, err)
 		}
 		var x, y, z uint64
-		if it, ok = batch.Next(); !ok || it.Kind != KindControl || Fields(it.Body, &x, &y, &z) != nil || x != 1 || y != 2 || z != 1<<63 {
+		if it, ok = batch.Next(); !ok || it.Kind != KindControl || Fields(it.Body.View(), &x, &y, &z) != nil || x != 1 || y != 2 || z != 1<<63 {
 			t.Fatalf("control %d: %v %v", i, it, ok)
 		}
 	}
@@ -59,15 +62,61 @@ func TestRoundTrip(t *testing.T) {
 }
 
 func TestLongItem(t *testing.T) {
-	m := &raftpb.Message{Type: raftpb.MsgApp.Enum(), Entries: []*raftpb.Entry{{Data: make([]byte, 3<<20)}}}
-	batch, err := NewBatch(AppendItem(AppendItem(AppendBatchHeader(nil), 5, m), 6, m))
+	m := &raftpb.Message{Type: raftpb.MsgApp.Enum(), Entries: []*raftpb.Entry{{Data: make([]byte, 3<<20)}, {Data: []byte("small")}}}
+	var b Builder
+	b.AddMessage(5, m)
+	b.AddMessage(6, m)
+	batch, err := NewBatch(cursor.NewPieces(b.Take()...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
 		it, ok := batch.Next()
-		if got, err := DecodeMessage(it.Body); !ok || err != nil || !proto.Equal(got, m) {
+		if got, err := it.Message(); !ok || err != nil || !proto.Equal(got, m) {
 			t.Fatal("a long item is lost", err)
+		}
+	}
+}
+
+// TestBatchFormat has the bytes that release 0.9 sends and expects.
+func TestBatchFormat(t *testing.T) {
+	data := bytes.Repeat([]byte("v"), 1<<13)
+	var b Builder
+	b.AddMessage(5, &raftpb.Message{Type: raftpb.MsgApp.Enum(), Entries: []*raftpb.Entry{{Index: new(uint64(9)), Data: data}}})
+	b.AddControl(6, 1, 2)
+	want := slices.Concat([]byte{1, 5, 1, 0x88, 0xc0, 0, 0x81, 0x20, 3, 1, 0x0c, 9, 0x80, 0x40}, data, []byte{6, 2, 0x82, 0x80, 0, 1, 2})
+	size, pieces := b.Len(), b.Take()
+	if got := bytes.Join(pieces, nil); !bytes.Equal(got, want) || size != len(want) || b.Len() != 0 {
+		t.Errorf("got %d bytes that begin with %x, want %d that begin with %x", size, got[:16], len(want), want[:16])
+	}
+	if &pieces[1][0] != &data[0] {
+		t.Error("the entry was copied")
+	}
+}
+
+// The network reuses a batch's memory, wherever it has divided the batch.
+func TestMessagesOutliveTheirBatch(t *testing.T) {
+	for _, pieceBytes := range []int{1, 7, 1 << 20} {
+		var b Builder
+		for _, m := range samples() {
+			b.AddMessage(5, m)
+		}
+		received := bytes.Join(b.Take(), nil)
+		batch, err := NewBatch(cursor.NewPieces(slices.Collect(slices.Chunk(received, pieceBytes))...))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []*raftpb.Message
+		for it, ok := batch.Next(); ok; it, ok = batch.Next() {
+			m, err := it.Message()
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, m)
+		}
+		clear(received)
+		if !slices.EqualFunc(got, samples(), func(a, b *raftpb.Message) bool { return proto.Equal(a, b) }) {
+			t.Errorf("in pieces of %d bytes, the messages became %v", pieceBytes, got)
 		}
 	}
 }

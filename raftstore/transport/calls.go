@@ -59,7 +59,7 @@ var (
 )
 
 // Call sends a request and waits for its reply, the context's end or the loss of the peer. The error
-// is a *CallError.
+// is a *CallError. Only a call to this store's own handler may keep the payload after that.
 func (t *Transport) Call(ctx context.Context, to raftid.StoreID, method Method, payload []byte) ([]byte, error) {
 	return t.CallUntil(ctx, nil, to, method, payload)
 }

@@ -90,7 +90,7 @@ func (t *Transport) ReportClaim(claim func() standing.Claim) { t.claim = claim }
 // SendClaim tells the peers of a changed claim ahead of the next heartbeats and transfers. A lost one is repeated with
 // the next probe.
 func (t *Transport) SendClaim() {
-	claim := frame{kindClaim, encodeClaim(t.ownClaim())}
+	claim := newFrame(kindClaim, encodeClaim(t.ownClaim()))
 	for _, p := range *t.peers.Load() {
 		p.links.outgoing.push(claim)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/cursor"
 	"braid/internal/raftid"
 	"braid/raftstore/standing"
 )
@@ -33,7 +34,7 @@ func TestProbesCarryClaims(t *testing.T) {
 
 func TestReceivedEntriesDoNotCountAsTraffic(t *testing.T) {
 	var arrived atomic.Bool
-	nodes := cluster(t, 2, nil, func(_ int, tr *Transport) { tr.HandleRaft(func(raftid.StoreID, []byte) { arrived.Store(true) }) })
+	nodes := cluster(t, 2, nil, func(_ int, tr *Transport) { tr.HandleRaft(func(raftid.StoreID, cursor.Pieces) { arrived.Store(true) }) })
 	from, to, batch := nodes[0], nodes[1], make([]byte, 1<<20)
 	eventually(t, "a batch", func() bool { return from.SendRaft(to.cfg.Self, false, batch) && arrived.Load() })
 	if sent, received := from.Paths()[to.cfg.Self].SentBytes, to.Paths()[from.cfg.Self].ReceivedBytes; sent < 1<<20 || received >= 1<<20 {

@@ -11,7 +11,7 @@ import (
 // carries other services as well is not disturbed.
 const codecName = "braidraw"
 
-// rawCodec passes bytes through: it sends a mem.Buffer and receives into a *[]byte that the
+// rawCodec passes bytes through: it sends buffers, and receives into a *borrower or into a *[]byte that the
 // receiver owns.
 type rawCodec struct{}
 
@@ -33,11 +33,14 @@ func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {
 
 // Unmarshal implements encoding.CodecV2.
 func (rawCodec) Unmarshal(data mem.BufferSlice, v any) error {
-	b, ok := v.(*[]byte)
-	if !ok {
+	switch to := v.(type) {
+	case *borrower:
+		to.hold(data)
+	case *[]byte:
+		*to = data.Materialize()
+	default:
 		return fmt.Errorf("transport: cannot receive into a %T", v)
 	}
-	*b = data.Materialize()
 	return nil
 }
 

@@ -7,7 +7,9 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/mem"
 
+	"braid/internal/cursor"
 	"braid/internal/raftid"
 )
 
@@ -24,8 +26,9 @@ func (s *scriptedStream) RecvMsg(m any) error {
 	if len(s.messages) == 0 {
 		return io.EOF
 	}
-	*m.(*[]byte), s.messages = s.messages[0], s.messages[1:]
-	return nil
+	message := mem.BufferSlice{mem.SliceBuffer(s.messages[0])}
+	s.messages = s.messages[1:]
+	return rawCodec{}.Unmarshal(message, m)
 }
 
 // FuzzIncoming covers handshakes, frames, and the streams of requests, replies and snapshots.
@@ -53,7 +56,7 @@ func FuzzIncoming(f *testing.F) {
 				t.Fatalf("payload %x is not in the input", payload)
 			}
 		}
-		_ = eachFrame(b, func(_ Kind, payload []byte) { checkPayload(payload) })
+		_ = eachFrame(cursor.NewPieces(b), func(_ Kind, payload cursor.Pieces) { checkPayload(payload.View()) })
 
 		tr := &Transport{cfg: Config{Calls: 2}}
 		tr.calls[32] = func(_ context.Context, _ raftid.StoreID, payload []byte, _ func([]byte, error)) {
@@ -69,9 +72,10 @@ func FuzzIncoming(f *testing.F) {
 		p := &peer{t: tr, calls: new(callQueue)}
 		stream := func() *scriptedStream { return &scriptedStream{messages: bytes.Split(b, []byte("|"))} }
 		server := &callServer{t: tr, p: p, ctx: t.Context(), running: map[uint64]context.CancelFunc{}}
-		for _, handle := range []func([]byte) error{server.receive, p.takeReplies} {
+		takeReplies := func(message cursor.Pieces) error { return p.takeReplies(message.Copy()) }
+		for _, handle := range []func(cursor.Pieces) error{server.receive, takeReplies} {
 			for _, message := range stream().messages {
-				_ = handle(message)
+				_ = handle(cursor.NewPieces(message))
 			}
 			a, _ := (&sequence{id: 1}).attach()
 			_ = a.receive(stream(), handle)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/internal/cursor"
 	"braid/internal/raftid"
 	"braid/raftstore/route"
 )
@@ -74,15 +75,15 @@ func (l *links) anyOpen() bool {
 }
 
 // SendHeartbeats is SendRaft for heartbeats, votes and leadership transfers, which may overtake other batches.
-func (t *Transport) SendHeartbeats(to raftid.StoreID, batch []byte) bool {
+func (t *Transport) SendHeartbeats(to raftid.StoreID, batch ...[]byte) bool {
 	p := t.peer(to)
 	if p == nil {
-		return t.Send(to, KindRaftUrgent, batch)
+		return t.Send(to, KindRaftUrgent, batch...)
 	}
 	p.use()
 	// A suspect link may be only slow, so it still gets a copy.
 	queued := p.links.outgoing.push(frame{KindRaftUrgent, batch})
-	return queued && p.direct.Load() || t.Send(to, KindRaftUrgent, batch) || queued
+	return queued && p.direct.Load() || t.Send(to, KindRaftUrgent, batch...) || queued
 }
 
 // ReportDiskFull makes probes carry the result of full, which must not block. It must be called before Start.
@@ -168,30 +169,24 @@ func (p *peer) runLink(cancel context.CancelFunc, s messageStream, send func() e
 }
 
 func (p *peer) receiveLink(s messageStream, probed probeHandler) error {
-	for {
-		var b []byte
-		if err := s.RecvMsg(&b); err != nil {
-			return err
-		}
+	return receiveEach(s, func(message cursor.Pieces) error {
 		p.heard()
-		p.receivedFrames(len(b))
+		p.receivedFrames(message.Len())
 		var malformed error
-		err := eachFrame(b, func(kind Kind, payload []byte) {
+		err := eachFrame(message, func(kind Kind, payload cursor.Pieces) {
 			switch kind {
 			case kindProbe:
-				malformed = errors.Join(malformed, p.receiveProbe(payload, probed))
+				malformed = errors.Join(malformed, p.receiveProbe(payload.View(), probed))
 			case kindClaim:
-				malformed = errors.Join(malformed, p.receiveClaim(payload))
+				malformed = errors.Join(malformed, p.receiveClaim(payload.View()))
 			case kindDialBack:
-				malformed = errors.Join(malformed, p.dialBack(payload))
+				malformed = errors.Join(malformed, p.dialBack(payload.View()))
 			default:
 				p.deliver(kind, payload)
 			}
 		})
-		if err = errors.Join(err, malformed); err != nil {
-			return err
-		}
-	}
+		return errors.Join(err, malformed)
+	})
 }
 
 func (p *peer) receiveProbe(payload []byte, probed probeHandler) error {

@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"encoding/binary"
 	"sync/atomic"
 	"time"
 )
@@ -49,12 +48,12 @@ func (d *padder) take() (padding frame, due bool) {
 	if time.Since(d.last) < d.peer.t.cfg.stuckTimeout() {
 		return frame{}, false
 	}
-	padding = frame{kindPadding, make([]byte, paddingBytes)}
+	payload := make([]byte, paddingBytes)
 	if dialed != d.dialed {
-		padding.payload[0] = 1
+		payload[0] = 1
 	}
 	d.dialed, d.requested, d.last = dialed, requested, time.Now()
-	return padding, true
+	return newFrame(kindPadding, payload), true
 }
 
 // queue adds any padding ahead of the probe that follows.
@@ -70,6 +69,5 @@ func (d *padder) extend(message []byte) []byte {
 	if !due {
 		return message
 	}
-	message = binary.AppendUvarint(append(message, byte(padding.kind)), uint64(len(padding.payload)))
-	return append(message, padding.payload...)
+	return append(padding.appendHeader(message), padding.payload[0]...)
 }

@@ -309,12 +309,12 @@ func (p *peer) sendPing(s messageStream, ping []byte) error {
 
 // sendQueued sends one message of frames, if there are any.
 func (p *peer) sendQueued(s messageStream, stream Stream, q *sendQueue) error {
-	b, n := q.take()
-	if b == nil {
+	message := q.take()
+	if message == nil {
 		return nil
 	}
-	p.sent(trafficOf(stream, b.ReadOnlyData()), n)
-	return s.SendMsg(b)
+	p.sent(trafficOf(stream, message[0].ReadOnlyData()), message.Len())
+	return s.SendMsg(message)
 }
 
 // renewIfSilent replaces the stream of frames when its pings go unanswered. The stream of requests has no pings, and

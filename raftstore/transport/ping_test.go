@@ -3,6 +3,8 @@ package transport
 import (
 	"testing"
 	"time"
+
+	"braid/internal/cursor"
 )
 
 func TestPingRoundTrip(t *testing.T) {
@@ -16,7 +18,7 @@ func TestPingRoundTrip(t *testing.T) {
 		"negative":     {encodePing(-1), 0},
 	} {
 		var pong []byte
-		if err := eachFrame(c.ping, func(_ Kind, payload []byte) { pong = encodePong(payload) }); err != nil {
+		if err := eachFrame(cursor.NewPieces(c.ping), func(_ Kind, payload cursor.Pieces) { pong = encodePong(payload.View()) }); err != nil {
 			t.Fatal(err)
 		}
 		if got, ok := roundTrip(pong, 5*time.Second); ok != (c.want != 0) || ok && got != c.want {

@@ -23,7 +23,7 @@ const (
 
 // queueProbe puts the claim first, so that the peer has it by the time that the probe makes this store count as up.
 func (p *peer) queueProbe(q *sendQueue, flags byte) {
-	q.push(frame{kindClaim, encodeClaim(p.t.ownClaim())}, p.probe(flags))
+	q.push(newFrame(kindClaim, encodeClaim(p.t.ownClaim())), p.probe(flags))
 }
 
 // probe adds this store's state to flags.
@@ -45,7 +45,7 @@ func (p *peer) probe(flags byte) frame {
 	for _, id := range t.routes.missing() {
 		b = binary.AppendUvarint(b, uint64(id))
 	}
-	return frame{kindProbe, b}
+	return newFrame(kindProbe, b)
 }
 
 func decodeProbe(b []byte) (flags byte, missing []raftid.StoreID, err error) {

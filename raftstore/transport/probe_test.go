@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
+	"braid/internal/cursor"
 	"braid/internal/raftid"
 	"braid/raftstore/route"
 )
@@ -122,7 +123,7 @@ type scriptedLink struct {
 
 func (s scriptedLink) SendMsg(m any) error {
 	var kinds []Kind
-	err := eachFrame(m.(mem.Buffer).ReadOnlyData(), func(kind Kind, _ []byte) { kinds = append(kinds, kind) })
+	err := eachFrame(cursor.NewPieces(m.(mem.BufferSlice).Materialize()), func(kind Kind, _ cursor.Pieces) { kinds = append(kinds, kind) })
 	s.sent <- kinds
 	return err
 }
@@ -192,7 +193,7 @@ func TestBlockedStreamIsReopened(t *testing.T) {
 	t.Parallel()
 	var received atomic.Int64
 	nodes, ways := proxied(t, 2, func(_ int, tr *Transport) {
-		tr.HandleRaft(func(raftid.StoreID, []byte) { received.Add(1) })
+		tr.HandleRaft(func(raftid.StoreID, cursor.Pieces) { received.Add(1) })
 	})
 	awaitRelaxed(t, nodes[0], 2)
 	ways[0][1].Forget()

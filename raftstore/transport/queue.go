@@ -2,11 +2,14 @@ package transport
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"runtime"
 	"sync"
 
 	"google.golang.org/grpc/mem"
+
+	"braid/internal/cursor"
 )
 
 // A message of frames is a version byte and then frames: kind byte, uvarint length, payload.
@@ -14,7 +17,20 @@ const framesVersion = 1
 
 type frame struct {
 	kind    Kind
-	payload []byte
+	payload [][]byte // its pieces, which never change
+}
+
+func newFrame(kind Kind, payload ...[]byte) frame { return frame{kind, payload} }
+
+func (f frame) len() (n int) {
+	for _, piece := range f.payload {
+		n += len(piece)
+	}
+	return n
+}
+
+func (f frame) appendHeader(b []byte) []byte {
+	return binary.AppendUvarint(append(b, byte(f.kind)), uint64(f.len()))
 }
 
 // frameOverhead is the most a frame takes beside its payload.
@@ -54,7 +70,7 @@ func (q *sendQueue) setUp(up bool) {
 func (q *sendQueue) push(frames ...frame) bool {
 	n := 0
 	for _, f := range frames {
-		n += len(f.payload) + frameOverhead
+		n += f.len() + frameOverhead
 	}
 	q.mu.Lock()
 	l := &q.lanes[frames[0].kind.lane()]
@@ -91,9 +107,9 @@ func (q *sendQueue) takeFrames(max int) []frame {
 	for i := range q.lanes {
 		l := &q.lanes[i]
 		n := 0
-		for n < len(l.frames) && (size == 0 || size+len(l.frames[n].payload) <= max) {
-			size += len(l.frames[n].payload) + frameOverhead
-			l.bytes -= len(l.frames[n].payload) + frameOverhead
+		for n < len(l.frames) && (size == 0 || size+l.frames[n].len() <= max) {
+			size += l.frames[n].len() + frameOverhead
+			l.bytes -= l.frames[n].len() + frameOverhead
 			n++
 		}
 		if n > 0 && out == nil && n == len(l.frames) {
@@ -112,42 +128,48 @@ func (q *sendQueue) takeFrames(max int) []frame {
 	return out
 }
 
-// take encodes frames into one message; nil when there are none.
-func (q *sendQueue) take() (mem.Buffer, int) {
-	fs := q.takeFrames(batchBytes)
-	if len(fs) == 0 {
-		return nil, 0
+// take makes one message of frames, or nil if there are none. It refers to the payloads, which gRPC copies as it writes.
+func (q *sendQueue) take() mem.BufferSlice {
+	frames := q.takeFrames(batchBytes)
+	if len(frames) == 0 {
+		return nil
 	}
-	size := 1
-	for _, f := range fs {
-		size += len(f.payload) + frameOverhead
+	count := len(frames)
+	for _, f := range frames {
+		count += len(f.payload)
 	}
-	pool := mem.DefaultBufferPool()
-	buf := pool.Get(size)
-	b := append((*buf)[:0], framesVersion)
-	for _, f := range fs {
-		b = append(b, byte(f.kind))
-		b = binary.AppendUvarint(b, uint64(len(f.payload)))
-		b = append(b, f.payload...)
+	pieces := make([]mem.SliceBuffer, 0, count)
+	header := append(make([]byte, 0, 1+len(frames)*frameOverhead), framesVersion)
+	for _, f := range frames {
+		header = f.appendHeader(header)
+		pieces, header = append(pieces, header), header[len(header):]
+		for _, piece := range f.payload {
+			if len(piece) > 0 {
+				pieces = append(pieces, piece)
+			}
+		}
 	}
-	*buf = b
-	return mem.NewBuffer(buf, pool), len(b)
+	message := make(mem.BufferSlice, len(pieces))
+	for i := range pieces {
+		message[i] = &pieces[i] // a slice would be allocated to become an interface
+	}
+	return message
 }
 
+var errMalformedFrames = errors.New("transport: malformed frames")
+
 // eachFrame calls f for every frame of a message. Payloads refer to the message.
-func eachFrame(b []byte, f func(Kind, []byte)) error {
-	if len(b) == 0 || b[0] != framesVersion {
-		return fmt.Errorf("transport: malformed frames: version")
+func eachFrame(message cursor.Pieces, f func(Kind, cursor.Pieces)) error {
+	version := message.Byte()
+	if version != framesVersion {
+		return fmt.Errorf("%w: version", errMalformedFrames)
 	}
-	for b = b[1:]; len(b) > 0; {
-		kind := Kind(b[0])
-		n, w := binary.Uvarint(b[1:])
-		if w <= 0 || n > uint64(len(b)-1-w) {
-			return fmt.Errorf("transport: malformed frames: length")
+	for message.Len() > 0 {
+		kind, payload := Kind(message.Byte()), message.Part()
+		if message.Failed() {
+			return fmt.Errorf("%w: length", errMalformedFrames)
 		}
-		end := 1 + w + int(n)
-		f(kind, b[1+w:end:end])
-		b = b[end:]
+		f(kind, payload)
 	}
 	return nil
 }

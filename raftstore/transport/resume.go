@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"google.golang.org/grpc/mem"
+
+	"braid/internal/cursor"
 )
 
 // A request whose connection breaks has an unknown outcome, which its client would see as an error. So the
@@ -163,43 +165,37 @@ func (q *sequence) owesAckLocked() bool {
 	return q.owed.bytes >= ackBytes || q.owed.messages >= ackMessages
 }
 
-// receive passes each message to handle until the stream ends or is replaced.
-func (a *attachment) receive(s messageStream, handle func([]byte) error) error {
-	for {
-		var b []byte
-		if err := s.RecvMsg(&b); err != nil {
-			return err
-		}
+// receive passes each message to handle until the stream ends or is replaced. handle must copy whatever it keeps.
+func (a *attachment) receive(s messageStream, handle func(cursor.Pieces) error) error {
+	return receiveEach(s, func(message cursor.Pieces) error {
 		a.delivering.Lock()
-		b, ok, err := a.unwrap(b)
-		if ok {
-			err = handle(b)
-		}
-		a.delivering.Unlock()
-		if err != nil {
+		defer a.delivering.Unlock()
+		ok, err := a.unwrap(&message)
+		if !ok {
 			return err
 		}
-	}
+		return handle(message)
+	})
 }
 
-// unwrap returns false for a bare acknowledgement.
-func (a *attachment) unwrap(b []byte) (_ []byte, ok bool, _ error) {
-	count, size := binary.Uvarint(b)
+// unwrap reads the acknowledgement at the start of a message. It returns false if there is nothing else.
+func (a *attachment) unwrap(message *cursor.Pieces) (ok bool, _ error) {
+	size, count := message.Len(), message.Uvarint()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
 	case a.number != a.stream:
-		return nil, false, errReplaced
-	case size <= 0:
-		return nil, false, errBadAck
+		return false, errReplaced
+	case message.Failed():
+		return false, errBadAck
 	}
-	if err := a.acknowledgeLocked(count); err != nil || size == len(b) {
-		return nil, false, err
+	if err := a.acknowledgeLocked(count); err != nil || message.Len() == 0 {
+		return false, err
 	}
 	a.received++
-	a.owed.bytes, a.owed.messages = a.owed.bytes+len(b), a.owed.messages+1
+	a.owed.bytes, a.owed.messages = a.owed.bytes+size, a.owed.messages+1
 	if a.owesAckLocked() {
 		signal(a.some)
 	}
-	return b[size:], true, nil
+	return true, nil
 }

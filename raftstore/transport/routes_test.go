@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"braid/internal/cursor"
 	"braid/internal/raftid"
 	"braid/raftstore/route"
 	"braid/raftstore/transport/transporttest"
@@ -59,7 +60,7 @@ func TestCallsSurviveRouteChanges(t *testing.T) {
 			var downs, frames, snapshotBytes atomic.Int64
 			nodes, ways := proxied(t, 3, func(_ int, tr *Transport) {
 				tr.OnDown(func(raftid.StoreID) { downs.Add(1) })
-				tr.HandleRaft(func(raftid.StoreID, []byte) { frames.Add(1) })
+				tr.HandleRaft(func(raftid.StoreID, cursor.Pieces) { frames.Add(1) })
 				tr.HandleCall(40, func(_ context.Context, from raftid.StoreID, b []byte, reply func([]byte, error)) {
 					if _, again := executed.LoadOrStore(string(b[:16]), true); again || from != 1 {
 						t.Errorf("call %s from %v: repeated %v", b[:16], from, again)
@@ -191,5 +192,5 @@ func TestStarvedStoreTellsItsPeers(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	nodes := cluster(t, 2, nil, nil)
 	starveNetwork(time.Now().Add(200 * time.Millisecond))
-	eventually(t, "a probe that says so", func() bool { return (&peer{t: nodes[0].Transport}).probe(0).payload[0]&probeBusy != 0 })
+	eventually(t, "a probe that says so", func() bool { return (&peer{t: nodes[0].Transport}).probe(0).payload[0][0]&probeBusy != 0 })
 }

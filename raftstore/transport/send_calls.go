@@ -18,14 +18,14 @@ func (c *Config) resumeTimeout() time.Duration { return 2 * c.DownAfter }
 // receiveReplies also takes a response as evidence for the link, if it shows that new requests have arrived.
 func (p *peer) receiveReplies(c *connection, a *attachment) error {
 	delivered := a.delivered()
-	return a.receive(c.stream, func(b []byte) error {
+	return a.receive(c.stream, func(message cursor.Pieces) error {
 		c.arrival.finished()
 		before := delivered
 		delivered = a.delivered()
 		if delivered > before && c.route == route.Direct {
 			p.answered()
 		}
-		return p.takeReplies(b)
+		return p.takeReplies(message.Copy())
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/internal/cursor"
+	"braid/internal/scratch"
 )
 
 // callServer is one incoming sequence of requests: those that are being handled and the replies
@@ -125,24 +126,32 @@ func (t *Transport) serveCalls(p *peer, s grpc.ServerStream) error {
 	return cmp.Or(err, <-sender)
 }
 
-func (c *callServer) receive(b []byte) error {
+func (c *callServer) receive(r cursor.Pieces) error {
 	if c.ctx.Err() != nil {
 		return errReplaced
 	}
-	c.p.received(len(b))
-	r := cursor.New(b)
-	r.Version(callsVersion)
-	for r.More() {
+	c.p.received(r.Len())
+	version := r.Byte()
+	if version != callsVersion {
+		r.Fail()
+	}
+	for r.Len() > 0 {
 		switch kind, id := r.Byte(), r.Uvarint(); kind {
 		case itemCall:
-			method, ms, payload := Method(r.Byte()), r.Uvarint(), r.Bytes()
-			if !r.Failed() {
-				c.handle(id, method, ms, payload)
+			method, ms, payload := Method(r.Byte()), r.Uvarint(), r.Part()
+			switch {
+			case r.Failed():
+			case method != 0 && method == c.t.cfg.Borrows:
+				lent := scratch.Get(payload.Len())
+				c.handle(id, method, ms, payload.AppendTo((*lent)[:0]))
+				scratch.Put(lent)
+			default:
+				c.handle(id, method, ms, payload.Copy())
 			}
 		case itemCancel:
 			c.end(id)
 		default:
-			r.Fail("item kind %d", kind)
+			r.Fail()
 		}
 	}
 	if r.Failed() {

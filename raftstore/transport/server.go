@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
+
+	"braid/internal/cursor"
 )
 
 const (
@@ -105,17 +107,13 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 	p.joined()
 	defer p.lost()
 	pad := padder{peer: p}
-	for {
-		var b []byte
-		if err := s.RecvMsg(&b); err != nil {
-			return err
-		}
+	return receiveEach(s, func(message cursor.Pieces) error {
 		p.heard()
-		p.receivedFrames(len(b))
+		p.receivedFrames(message.Len())
 		var pong []byte
-		err := eachFrame(b, func(kind Kind, payload []byte) {
+		err := eachFrame(message, func(kind Kind, payload cursor.Pieces) {
 			if kind == kindPing {
-				pong = encodePong(payload)
+				pong = encodePong(payload.View())
 			} else {
 				p.deliver(kind, payload)
 			}
@@ -124,20 +122,19 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 			t.receiveFailed(p.id)
 			return status.Error(codes.InvalidArgument, err.Error())
 		}
-		if pong != nil && p.shouldPong() {
-			t.countMessage(TrafficPing)
-			if err := s.SendMsg(pad.extend(pong)); err != nil {
-				return err
-			}
+		if pong == nil || !p.shouldPong() {
+			return nil
 		}
-	}
+		t.countMessage(TrafficPing)
+		return s.SendMsg(pad.extend(pong))
+	})
 }
 
 // deliver passes a frame to its handler. Raft messages from a store that counts as down are dropped: they would
 // keep it the leader although no response reaches it.
-func (p *peer) deliver(kind Kind, payload []byte) {
+func (p *peer) deliver(kind Kind, payload cursor.Pieces) {
 	if kind == kindPadding {
-		p.padding.receive(payload)
+		p.padding.receive(payload.View())
 		return
 	}
 	if kind.raft() && !p.alive.Load() {

@@ -45,7 +45,7 @@ var streamOfMethod = map[string]Stream{
 	methodLink: StreamLink, methodFrames: StreamFrames, methodCalls: StreamCalls, methodSnapshot: StreamSnapshot, methodTunnel: StreamTunnel,
 }
 
-// trafficOf classifies a message of frames that is not empty.
+// trafficOf classifies a message of frames by its first header.
 func trafficOf(s Stream, message []byte) Traffic {
 	switch {
 	case s == StreamFrames:

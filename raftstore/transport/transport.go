@@ -36,6 +36,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/credentials"
 
+	"braid/internal/cursor"
 	"braid/internal/raftid"
 	"braid/raftstore/route"
 	"braid/raftstore/standing"
@@ -106,6 +107,9 @@ type Config struct {
 	// them; zero is none. Lingered, if not nil, is told each wait.
 	Linger   Method
 	Lingered func(time.Duration)
+	// Borrows names a method whose handler keeps nothing of a request once it has returned, which saves an allocation; zero
+	// is none. Other handlers get their request in memory of its own.
+	Borrows Method
 	// PingInterval (500 ms) is how often stores prove that they are alive; DownAfter (4
 	// intervals) of silence, or of pings that it does not answer, or one interval after its streams
 	// broke, a store counts as down. A link that is silent for two intervals is routed around.
@@ -147,7 +151,7 @@ const maxMessageBytes = 256 << 20
 const batchBytes = 1 << 20
 
 type (
-	frameHandler    func(from raftid.StoreID, payload []byte)
+	frameHandler    func(from raftid.StoreID, payload cursor.Pieces)
 	callHandler     func(ctx context.Context, from raftid.StoreID, payload []byte, reply func([]byte, error))
 	snapshotHandler func(ctx context.Context, from raftid.StoreID, group raftid.GroupID, header []byte, r io.Reader) error
 )
@@ -250,6 +254,10 @@ func New(cfg Config) (*Transport, error) {
 // Handle registers the receiver of a kind of frames. It is called on the stream's goroutine, must
 // not block long, and may keep the payload.
 func (t *Transport) Handle(kind Kind, f func(from raftid.StoreID, payload []byte)) {
+	t.handle(kind, func(from raftid.StoreID, payload cursor.Pieces) { f(from, payload.Copy()) })
+}
+
+func (t *Transport) handle(kind Kind, f frameHandler) {
 	if t.started.Load() || kind == kindPing || kind >= kindClaim || t.frames[kind] != nil {
 		panic(fmt.Sprintf("transport: kind %d is registered twice or too late", kind))
 	}
@@ -266,10 +274,10 @@ func (t *Transport) HandleCall(method Method, f func(ctx context.Context, from r
 	t.calls[method] = f
 }
 
-// HandleRaft registers the receiver of raft's batches, urgent ones included.
-func (t *Transport) HandleRaft(f func(from raftid.StoreID, batch []byte)) {
-	t.Handle(KindRaft, f)
-	t.Handle(KindRaftUrgent, f)
+// HandleRaft registers the receiver of raft's batches, urgent ones included. It must copy whatever it keeps.
+func (t *Transport) HandleRaft(f func(from raftid.StoreID, batch cursor.Pieces)) {
+	t.handle(KindRaft, f)
+	t.handle(KindRaftUrgent, f)
 }
 
 // HandleSnapshot registers the receiver of snapshots. It runs on a goroutine of its own, reads
@@ -314,8 +322,8 @@ func (t *Transport) Close() {
 }
 
 // Send queues a frame. False: it was dropped, because the store is unknown or away or its queue
-// is full. The payload is the transport's from now on.
-func (t *Transport) Send(to raftid.StoreID, kind Kind, payload []byte) bool {
+// is full. The pieces of the payload must never change.
+func (t *Transport) Send(to raftid.StoreID, kind Kind, payload ...[]byte) bool {
 	q := t.local
 	if to != t.cfg.Self {
 		p := t.peer(to)
@@ -332,11 +340,11 @@ func (t *Transport) Send(to raftid.StoreID, kind Kind, payload []byte) bool {
 }
 
 // SendRaft is Send for a batch of raft messages.
-func (t *Transport) SendRaft(to raftid.StoreID, urgent bool, batch []byte) bool {
+func (t *Transport) SendRaft(to raftid.StoreID, urgent bool, batch ...[]byte) bool {
 	if urgent {
-		return t.Send(to, KindRaftUrgent, batch)
+		return t.Send(to, KindRaftUrgent, batch...)
 	}
-	return t.Send(to, KindRaft, batch)
+	return t.Send(to, KindRaft, batch...)
 }
 
 // Alive says whether a store was lately heard and reached. A store is alive to itself.
@@ -358,7 +366,7 @@ func (t *Transport) loopback() {
 		}
 		for _, f := range t.local.takeFrames(batchBytes) {
 			if h := t.frames[f.kind]; h != nil {
-				h(t.cfg.Self, f.payload)
+				h(t.cfg.Self, cursor.NewPieces(f.payload...))
 			}
 		}
 	}

@@ -26,11 +26,15 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"braid/internal/cursor"
 	"braid/internal/raftid"
 	"braid/raftstore/transport/transporttest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	transporttest.OverwriteReleasedBuffers()
+	goleak.VerifyTestMain(m)
+}
 
 // node is a transport behind a real listener on the loopback.
 type node struct {
@@ -159,7 +163,7 @@ func TestFramesInOrder(t *testing.T) {
 func TestNothingOvertakesALargeUrgentFrame(t *testing.T) {
 	q := newSendQueue(1000)
 	q.setUp(true)
-	for _, f := range []frame{{KindOrder, make([]byte, 60)}, {KindOrder, make([]byte, 60)}, {KindRaft, nil}} {
+	for _, f := range []frame{newFrame(KindOrder, make([]byte, 60)), newFrame(KindOrder, make([]byte, 20), make([]byte, 40)), newFrame(KindRaft)} {
 		if !q.push(f) {
 			t.Fatal("the queue refused a frame")
 		}
@@ -178,10 +182,10 @@ func TestQueueLimits(t *testing.T) {
 		t.Fatal("a queue whose peer is away took a frame")
 	}
 	q.setUp(true)
-	if !q.push(frame{KindRaft, make([]byte, 5000)}) || q.push(frame{KindRaft, nil}) {
+	if !q.push(newFrame(KindRaft, make([]byte, 5000))) || q.push(frame{KindRaft, nil}) {
 		t.Fatal("one frame beyond the limit, no second")
 	}
-	if !q.push(frame{KindOrder, []byte("x")}) {
+	if !q.push(newFrame(KindOrder, []byte("x"))) {
 		t.Fatal("a full lane refuses the other lane's frames")
 	}
 	if fs := q.takeFrames(10); len(fs) != 1 || fs[0].kind != KindOrder {
@@ -547,7 +551,7 @@ func TestOneWay(t *testing.T) {
 	// Store 2 soon closes its unanswered streams, so deliver the frames as they would.
 	before := count(KindRaft)
 	nodes[0].peer(2).heard()
-	if nodes[0].peer(2).deliver(KindRaft, nil); count(KindRaft) > before {
+	if nodes[0].peer(2).deliver(KindRaft, cursor.Pieces{}); count(KindRaft) > before {
 		t.Error("raft is heard from a store that cannot be reached")
 	}
 	if _, err := nodes[0].Call(t.Context(), 2, 1, nil); !errors.Is(err, ErrUnavailable) {

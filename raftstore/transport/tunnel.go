@@ -172,7 +172,7 @@ func (p *peer) requestHop(ctx context.Context) (hop, error) {
 	arrived := make(chan hop, 1)
 	token := p.dialBacks.add(arrived)
 	err := errNoLink
-	if q != nil && q.push(frame{kindDialBack, binary.AppendUvarint(nil, token)}) {
+	if q != nil && q.push(newFrame(kindDialBack, binary.AppendUvarint(nil, token))) {
 		select {
 		case h := <-arrived:
 			return h, nil

@@ -84,9 +84,6 @@ func TestEntryRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	if n := testing.AllocsPerRun(100, func() { testEntry.Encode() }); n != 1 {
-		t.Errorf("encoding allocates %v times", n)
-	}
 	e := testEntry
 	e.Seals = nil
 	data := e.Encode()
@@ -173,6 +170,9 @@ func TestPositionRoundTrip(t *testing.T) {
 	}
 	p.Prepared = []Prepared{testPrepares[1], testPrepares[0]}
 	got, err = DecodePosition(p.Append(nil))
+	for i := range p.Prepared {
+		p.Prepared[i].enc = p.Prepared[i].append(nil)
+	}
 	if err != nil || !reflect.DeepEqual(got, p) {
 		t.Fatalf("%+v came back as %+v, %v", p, got, err)
 	}

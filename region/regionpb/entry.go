@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"braid/internal/scratch"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
@@ -65,10 +66,7 @@ func (e *Entry) Size() int {
 	}
 	for i := range e.Prepares {
 		p := &e.Prepares[i]
-		n += uvarintLen(uint64(p.Attempt)) + 1 + uvarintLen(uint64(len(p.Participants))) + len(p.Encoded())
-		for _, id := range p.Participants {
-			n += uvarintLen(uint64(id))
-		}
+		n += uvarintLen(uint64(p.Attempt)) + 1 + regionsSize(p.Participants) + p.Size()
 	}
 	if e.Split != nil {
 		n += uvarintLen(uint64(e.Split.Child)) + bytesLen(e.Split.Key)
@@ -138,11 +136,17 @@ func (e *Entry) resolves() bool {
 	return false
 }
 
-// Encode returns the payload of the raft entry. Seals must be contiguous.
+// Encode returns the payload of the raft entry, which the caller may pass to scratch.Put. Seals must be contiguous.
 func (e *Entry) Encode() []byte {
-	b := e.appendHead(make([]byte, 0, e.Size()))
-	head := len(b)
-	return pack(e.appendBody(b), head)
+	plain := scratch.Get(e.Size())
+	head := e.appendHead((*plain)[:0])
+	*plain = e.appendBody(head)
+	packed := pack(*plain, len(head))
+	if packed == nil {
+		return *plain
+	}
+	scratch.Put(plain)
+	return *packed
 }
 
 // Append appends the encoding to b, not compressed.
@@ -232,7 +236,7 @@ func (e *Entry) appendBody(b []byte) []byte {
 		}
 	}
 	for i := range e.Prepares {
-		b = append(b, e.Prepares[i].Encoded()...)
+		b = e.Prepares[i].append(b)
 	}
 	return b
 }

@@ -1,9 +1,9 @@
 package regionpb
 
 import (
-	"sync"
-
 	"github.com/klauspost/compress/s2"
+
+	"braid/internal/scratch"
 )
 
 // The body of an entry is compressed by who proposes it: once, for the logs of all replicas and the way
@@ -13,28 +13,22 @@ const (
 	packMax = 8 << 20 // bytes; no more is unpacked: damage could ask for as much, and for its commands
 )
 
-var packScratch = sync.Pool{New: func() any { return new([]byte) }}
-
-// pack returns b with what follows the head compressed, or b itself when that saves less than an eighth.
-func pack(b []byte, head int) []byte {
+// pack returns b with what follows the head compressed, in a scratch buffer, or nil when that saves less than an eighth.
+func pack(b []byte, head int) *[]byte {
 	body := b[head:]
 	if len(body) < packMin || len(body) > packMax {
-		return b
+		return nil
 	}
-	scratch := packScratch.Get().(*[]byte)
-	defer packScratch.Put(scratch)
-	if n := s2.MaxEncodedLen(len(body)); n > cap(*scratch) {
-		*scratch = make([]byte, n)
-	}
+	out := scratch.Get(head + s2.MaxEncodedLen(len(body)))
 	//lint:ignore SA1019 S2 is part of the format of log entries.
-	packed := s2.Encode((*scratch)[:cap(*scratch)], body)
+	packed := s2.Encode((*out)[head:], body)
 	if len(packed) > len(body)/8*7 {
-		return b
+		scratch.Put(out)
+		return nil
 	}
-	out := make([]byte, head+len(packed))
-	copy(out, b[:head])
-	copy(out[head:], packed)
-	out[1] |= entPacked
+	*out = (*out)[:head+len(packed)]
+	copy(*out, b[:head])
+	(*out)[1] |= entPacked
 	return out
 }
 

@@ -77,7 +77,7 @@ func (p *Position) Append(b []byte) []byte {
 	}
 	b = binary.AppendUvarint(b, uint64(len(p.Prepared)))
 	for i := range p.Prepared {
-		b = append(b, p.Prepared[i].Encoded()...)
+		b = p.Prepared[i].append(b)
 	}
 	b = pdpb.AppendBytes(b, p.Meta)
 	if p.Sweep != nil {

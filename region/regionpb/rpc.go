@@ -47,6 +47,9 @@ const (
 	writeIfWrites // a transaction without tokens
 )
 
+// WriteRequestSize is about the length of the encoding of r, and more unless r has tokens or is a command on leases.
+func WriteRequestSize(r *WriteRequest) int { return 2 + 4*binary.MaxVarintLen64 + proto.Size(r.Txn) }
+
 // AppendWriteRequest appends the encoding of r to b.
 func AppendWriteRequest(b []byte, r *WriteRequest) ([]byte, error) {
 	b = append(b, writeV3)
@@ -82,9 +85,9 @@ func DecodeWriteRequest(data []byte) (*WriteRequest, error) {
 	case writeTxnTokens:
 		r.Tokens = d.tokens()
 	case writeLease:
+		d = newDecoder(bytes.Clone(d.Rest())) // the command's span and keys alias it
 		r.Lease = d.leaseCommand()
 		r.Tokens = d.tokens()
-		r.Lease.Span.Start, r.Lease.Span.End = bytes.Clone(r.Lease.Span.Start), bytes.Clone(r.Lease.Span.End)
 		return r, d.Done()
 	case writePut:
 		w := NewPut(&pb.PutRequest{})

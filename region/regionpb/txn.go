@@ -33,31 +33,46 @@ type Prepared struct {
 	// Records are changes of the system space, which take place with a commit.
 	Records []RecordEffect
 
-	// enc is the encoding, once somebody needed it: a position is written with each batch.
+	// enc is the encoding of one that was decoded, and must then not change: a position is written with each batch.
 	enc []byte
 }
 
-// Encoded returns the encoding, which must not be changed. The value must not change any more.
-func (p *Prepared) Encoded() []byte {
-	if p.enc == nil {
-		size := 32 + 4*len(p.Participants) // an estimate, so that values are copied once
-		for i := range p.Locks {
-			size += len(p.Locks[i].Span.Start) + len(p.Locks[i].Span.End) + 12
-		}
-		for i := range p.Effects {
-			size += p.Effects[i].Size() + 2
-		}
-		p.enc = p.append(make([]byte, 0, size))
+// Size is the exact length of the encoding.
+func (p *Prepared) Size() int {
+	if p.enc != nil {
+		return len(p.enc)
 	}
-	return p.enc
+	n := uvarintLen(uint64(p.Attempt)) + regionsSize(p.Participants) + recordsSize(p.Records) +
+		uvarintLen(uint64(len(p.Locks))) + uvarintLen(uint64(len(p.Effects)))
+	for i := range p.Locks {
+		n += p.Locks[i].size()
+	}
+	for i := range p.Effects {
+		n += uvarintLen(uint64(p.Subs[i])) + p.Effects[i].Size()
+	}
+	return n
 }
 
 func (p *Prepared) append(b []byte) []byte {
+	if p.enc != nil {
+		return append(b, p.enc...)
+	}
 	b = binary.AppendUvarint(b, uint64(p.Attempt))
 	b = appendRegions(b, p.Participants)
 	b = appendLocks(b, p.Locks)
 	b = appendEffects(b, p.Effects, p.Subs)
 	return appendRecords(b, p.Records)
+}
+
+// size is the length that appendLocks gives it.
+func (l *LockSpan) size() int {
+	switch {
+	case l.Lease != 0:
+		return 1 + uvarintLen(zig(l.Lease))
+	case l.Span.End == nil:
+		return 2 + bytesLen(l.Span.Start)
+	}
+	return 2 + bytesLen(l.Span.Start) + bytesLen(l.Span.End)
 }
 
 func appendLocks(b []byte, locks []LockSpan) []byte {
@@ -385,6 +400,14 @@ func DecodeReleaseRequest(data []byte) (*ReleaseRequest, error) {
 	d.Version(rpcV1)
 	r := &ReleaseRequest{Region: RegionID(d.Uvarint()), Attempt: pdpb.AttemptID(d.Uvarint())}
 	return r, d.Done()
+}
+
+func regionsSize(list []RegionID) int {
+	n := uvarintLen(uint64(len(list)))
+	for _, id := range list {
+		n += uvarintLen(uint64(id))
+	}
+	return n
 }
 
 func appendRegions(b []byte, list []RegionID) []byte {

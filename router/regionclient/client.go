@@ -43,7 +43,8 @@ type Local interface {
 type Network interface {
 	Alive(store raftid.StoreID) bool
 	// Call sends a request with a method number from package rpcid. It waits for the response until
-	// ctx ends or expired, which may be nil, is closed. Errors are as for router.Stores.
+	// ctx ends or expired, which may be nil, is closed. Errors are as for router.Stores. The payload of a write is
+	// reused once Call has returned.
 	Call(ctx context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error)
 }
 

@@ -10,6 +10,7 @@ import (
 	"braid/internal/budget"
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
+	"braid/internal/scratch"
 	"braid/internal/stage"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -27,7 +28,9 @@ func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Desc
 	if leader, local := c.Leader(&d); !local {
 		trace.Route(uint64(d.ID), uint64(leader))
 		trace.Enter(stage.Forward)
-		payload, decode := make([]byte, 0, 16), regionpb.DecodeWriteResponse
+		buffer := scratch.Get(1 + regionpb.WriteRequestSize(req))
+		defer scratch.Put(buffer)
+		payload, decode := (*buffer)[:0], regionpb.DecodeWriteResponse
 		if trace != nil {
 			payload = append(payload, regionpb.TimedWrite)
 			decode = func(data []byte) (*pb.TxnResponse, error) { return decodeTimedWrite(trace, data) }

@@ -4,10 +4,12 @@ package node
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"math"
 	"net"
 	"runtime"
+	"runtime/debug"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -48,7 +50,7 @@ func TestAllocationBudgets(t *testing.T) {
 		}},
 	} {
 		t.Run(r.name, func(t *testing.T) {
-			got := leastAllocations(t, node, r.send) - leastAllocations(t, empty, r.send)
+			got := leastAllocated(t, 200, node, r.send).objects - leastAllocated(t, 200, empty, r.send).objects
 			t.Logf("%.1f allocations", got)
 			if got > r.budget {
 				t.Errorf("the budget is %v", r.budget)
@@ -57,11 +59,41 @@ func TestAllocationBudgets(t *testing.T) {
 	}
 }
 
-// leastAllocations returns the allocations per request in the best of many short runs. Timers, Go GC and pools that
+// TestAllocatedCopiesOfAValue counts how often three members allocate memory for a value.
+func TestAllocatedCopiesOfAValue(t *testing.T) {
+	c := newCluster(t, 3, splitAt("m"), slowElections)
+	c.start(c.nodes...)
+	c.nodes[0].put("key", "")
+	leader, follower := c.awaitLeadersTogether(), c.replicaOf("key", false)
+	ctx, put := within(t), &pb.PutRequest{Key: []byte("key"), Value: make([]byte, 320<<10)}
+	if _, err := rand.Read(put.Value); err != nil { // it must not compress
+		t.Fatal(err)
+	}
+	send := func(kv pb.KVClient) error {
+		_, err := kv.Put(ctx, put)
+		for _, n := range c.nodes {
+			n.get("absent") // waits until the member has applied the put
+		}
+		return err
+	}
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // which would empty the pools
+	// The gateway decodes the request, and each member's log has the entry. A leader decodes a forwarded request again.
+	for node, copies := range map[*testNode]float64{leader: 4, follower: 5} {
+		got := leastAllocated(t, 10, dialFixedWindows(t, node.cfg.ListenClientURLs[0].Host), send).bytes / float64(len(put.Value))
+		t.Logf("%.1f copies, of which %v are needed", got, copies)
+		if got >= copies+1 {
+			t.Error("there is a needless copy")
+		}
+	}
+}
+
+type allocated struct{ objects, bytes float64 }
+
+// leastAllocated returns what a request allocates in the best of many short runs. Timers, Go GC and pools that
 // are still empty only add to a run, so the result does not depend on the machine's speed.
-func leastAllocations(t *testing.T, kv pb.KVClient, send func(pb.KVClient) error) float64 {
-	const runs, requests = 200, 5
-	least := math.Inf(1)
+func leastAllocated(t *testing.T, runs int, kv pb.KVClient, send func(pb.KVClient) error) allocated {
+	const requests = 5
+	least := allocated{math.Inf(1), math.Inf(1)}
 	var before, after runtime.MemStats
 	for range runs {
 		runtime.ReadMemStats(&before)
@@ -71,7 +103,8 @@ func leastAllocations(t *testing.T, kv pb.KVClient, send func(pb.KVClient) error
 			}
 		}
 		runtime.ReadMemStats(&after)
-		least = min(least, float64(after.Mallocs-before.Mallocs)/requests)
+		least.objects = min(least.objects, float64(after.Mallocs-before.Mallocs)/requests)
+		least.bytes = min(least.bytes, float64(after.TotalAlloc-before.TotalAlloc)/requests)
 	}
 	return least
 }

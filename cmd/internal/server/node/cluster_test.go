@@ -21,9 +21,13 @@ import (
 
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/tools/freeport"
+	"braid/raftstore/transport/transporttest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	transporttest.OverwriteReleasedBuffers()
+	goleak.VerifyTestMain(m)
+}
 
 // patience bounds everything that a test waits for. Nothing should come near it.
 const patience = 3 * time.Minute

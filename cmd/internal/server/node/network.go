@@ -43,7 +43,7 @@ func (n *Node) openNetwork(dial transport.Config) error {
 		PingInterval: pingInterval, DownAfter: downAfter(n.cfg), Stalled: func() bool { return n.disk.Facts().Down() },
 		Self: n.self, ClusterID: n.cluster, Release: version.Release, Credentials: dial.Credentials, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(n.self, n.table().Members),
 		QueueBytes: int(n.memory.Queue / 2), CallBytes: int(n.memory.Queue),
-		Linger: rpcid.Write, Lingered: n.metrics.batchDelay("forward"),
+		Linger: rpcid.Write, Lingered: n.metrics.batchDelay("forward"), Borrows: rpcid.Write,
 		// A store that numbers its entries itself must not vote with one that waits for cuts (A16).
 		Terms:      n.identity.Terms,
 		Gatekeeper: n.peering, Fresh: n.peering.Joining, Admit: n.peering.Admit, Refused: n.refusals.note,

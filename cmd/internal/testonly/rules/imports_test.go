@@ -36,7 +36,7 @@ type wall struct {
 
 // leaves are wire types, ids, the rules of etcd's API and small shared helpers: everybody may import them.
 var leaves = []string{"internal/raftid", "internal/rpcid", "pd/pdpb", "pd/pdpb/statspb", "region/regionpb", "internal/etcdrule", "internal/budget", "internal/stage",
-	"internal/background", "internal/backoff", "internal/export", "internal/extsort"}
+	"internal/background", "internal/backoff", "internal/export", "internal/extsort", "internal/scratch"}
 
 // walls are matched from the top; the first whose path covers a package holds.
 var walls = []wall{
@@ -47,14 +47,14 @@ var walls = []wall{
 	{"internal/extsort", false, []string{"mvcc", "pd/pdpb"}},
 	{"internal", false, nil},
 	{"pd/pdpb", false, []string{"internal/cursor", "mvcc", "pd/pdpb/clusterpb", "internal/raftid"}},
-	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "internal/raftid", "region/regionpb/batchpb"}},
+	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "internal/raftid", "internal/scratch", "region/regionpb/batchpb"}},
 	// Layer 0: neither knows the other, nor anything above.
 	{"mvcc/engine", false, []string{"internal/background", "internal/cursor", "mvcc", "mvcc/storedcount", "mvcc/engine/internal/..."}},
 	{"mvcc/storedcount", false, []string{"mvcc"}},
 	{"mvcc/mvccmem", false, []string{"mvcc"}},
 	{"mvcc", false, nil},
 	{"raftstore/reconfig", true, []string{"raftstore"}},
-	{"raftstore", false, []string{"internal/backoff", "internal/cursor", "internal/raftid", "raftstore/..."}},
+	{"raftstore", false, []string{"internal/backoff", "internal/cursor", "internal/raftid", "internal/scratch", "raftstore/..."}},
 	// Layer 1: they meet only through messages.
 	{"pd", true, []string{"pd/...", "raftstore/...", "mvcc"}},
 	{"region", true, []string{"region/...", "raftstore/...", "mvcc"}},

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -43,6 +44,7 @@ type remoteCall struct {
 }
 
 func (f *frontend) Call(ctx context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error) {
+	payload = bytes.Clone(payload) // it may arrive after the call has ended
 	e := &errand{key: fmt.Sprintf("call %d at %d: %s", method, to, payload), expired: expired}
 	return await(ctx, f, e, func(done func([]byte, error)) {
 		if !f.Alive(to) {

@@ -15,6 +15,8 @@ import (
 	"testing/cryptotest"
 	"testing/synctest"
 	"time"
+
+	"braid/internal/scratch"
 )
 
 // freshSeedMax is so large that two ranges of seeds practically never overlap.
@@ -23,6 +25,7 @@ const freshSeedMax = 1_000_000_000_000
 // TestMain collects less often: the heap is small, and nearly all of it is garbage. The goroutines of a run take turns,
 // which is cheapest on one processor.
 func TestMain(m *testing.M) {
+	scratch.OverwriteOnPut()
 	flag.Parse()
 	if err := checkFlags(); err != nil {
 		fmt.Fprintln(os.Stderr, err)

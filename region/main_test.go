@@ -1,0 +1,12 @@
+package region
+
+import (
+	"testing"
+
+	"braid/internal/scratch"
+)
+
+func TestMain(m *testing.M) {
+	scratch.OverwriteOnPut()
+	m.Run()
+}
