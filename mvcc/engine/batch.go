@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -69,14 +68,11 @@ func (b *batch) join() error {
 	return nil
 }
 
-var batches = sync.Pool{New: func() any { return new(batch) }}
-
 // NewBatch implements mvcc.Store.
 func (e *Engine) NewBatch() mvcc.Batch { return e.newBatch() }
 
 func (e *Engine) newBatch() *batch {
-	b := batches.Get().(*batch)
-	*b = batch{e: e, b: e.db.NewBatch()}
+	b := &batch{e: e, b: e.db.NewBatch()}
 	if e.o.OnCommit != nil {
 		b.began = time.Now()
 	}
@@ -264,20 +260,27 @@ func (b *batch) Close() error {
 }
 
 // checkSlots enforces R1: a slot of the revision index that belongs to another key is a stop.
-// Slots above everything the store has ever seen are free; others are looked up. A slot that
-// already holds the same key is a repetition, and does not count twice in the totals.
-func (b *batch) checkSlots() (err error) {
+// Slots that may have been used are looked up. One that already holds the same key is a repetition, and does not count
+// twice in the totals.
+func (b *batch) checkSlots() error {
+	if b.lastMod == 0 {
+		return nil
+	}
+	free, err := b.e.slots.claim(b)
+	if err != nil || free {
+		return err
+	}
 	if b.unordered {
 		if err := b.checkOwnSlots(); err != nil {
 			return err
 		}
 	}
 	maxMod := b.e.maxMod.Load()
-	if b.lastMod == 0 || b.minMod > maxMod {
+	if b.minMod > maxMod {
 		return nil
 	}
 	// The bounds keep the lookups out of all tables but those with the end of the index.
-	it, err := b.e.db.NewIter(&pebble.IterOptions{
+	it, err := b.e.src.newIter(&pebble.IterOptions{
 		LowerBound: appendIndexKey(nil, mvcc.Revision(b.minMod), 0), UpperBound: []byte{spaceIndex + 1}})
 	if err != nil {
 		return fmt.Errorf("engine: %w", err)

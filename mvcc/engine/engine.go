@@ -155,6 +155,7 @@ type Engine struct {
 	live    atomic.Int64 // totals.keys
 	maxMod  atomic.Int64 // no index record is above it (R1's fast path)
 
+	slots     usedSlots
 	summaries *summary.Cache // of the revision index
 	counts    *storedcount.Table
 
@@ -268,7 +269,7 @@ func (e *Engine) load() error {
 	if it.Last() {
 		var rev mvcc.Revision
 		if rev, _, err = decodeIndexKey(it.Key()); err == nil {
-			e.maxMod.Store(int64(rev))
+			e.foreignSlots(int64(rev))
 		}
 	}
 	if err = errors.Join(err, it.Close()); err != nil {

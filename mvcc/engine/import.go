@@ -243,7 +243,7 @@ func (i *Import) ingest(rest *tables, delta totals) error {
 		i.beforeIngest()
 	}
 	// Visible slots are looked up from the moment they are visible.
-	raise(&e.maxMod, i.maxMod)
+	e.foreignSlots(i.maxMod)
 	span := pebble.KeyRange{Start: appendUserLower(nil, i.span), End: appendUserUpper(nil, i.span)}
 	paths := append(append([]string{}, rest.paths...), i.data.paths...)
 	if _, err := e.db.IngestAndExcise(context.Background(), paths, nil, nil, span); err != nil {

@@ -63,7 +63,7 @@ func (l *Load) Finish(ctx context.Context, progress func(done, total int64)) err
 	}
 	err := errors.Join(l.writeIndex(ctx, &index, progress), index.closeTable())
 	if err == nil && len(index.paths) > 0 {
-		raise(&l.e.maxMod, l.maxMod)
+		l.e.foreignSlots(l.maxMod)
 		err = l.e.db.Ingest(ctx, index.paths)
 	}
 	if err != nil {

@@ -51,6 +51,7 @@ func TestLoadWritesTheIndexWithoutLookups(t *testing.T) {
 	versions := backupVersions(10_000)
 	loaded, written := openSmall(t), openSmall(t)
 	succeeds(t, load(t.Context(), t, loaded, versions))
+	written.foreignSlots(int64(len(versions))) // as in a backup with more revisions than usedSlots remembers
 	putInBatches(t, written.NewBatch, versions)
 
 	lookups := func(e *Engine) int64 { return e.db.Metrics().Filter.Hits + e.db.Metrics().Filter.Misses }
