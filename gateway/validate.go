@@ -130,7 +130,7 @@ func checkOp(op *pb.RequestOp, opsMax int) error {
 // trivial says whether a list of operations cannot write a key twice: the usual transaction has one
 // put, or a few of different keys and nothing else.
 func trivial(ops []*pb.RequestOp) bool {
-	const fewMax = 4 // puts that are compared pairwise
+	const fewMax = 16 // puts that are compared pairwise
 	var keys [fewMax][]byte
 	n, deletes := 0, 0
 	for _, op := range ops {

@@ -55,9 +55,11 @@ type applier struct {
 	replies      *answers  // nil for none
 	born         *Position // of the region that it splits off
 	unannounced  bool      // it has a sparse import
+	ownsPrepared bool      // pos.Prepared is a copy that no published position shares
 
 	// These only save allocations.
 	entry    regionpb.Entry
+	version  mvcc.Version
 	creates  map[string]mvcc.Revision
 	posBytes []byte
 }
@@ -258,7 +260,7 @@ func (a *applier) raiseFloor() error {
 }
 
 func (a *applier) publishApplied() {
-	a.shownWanted = a.in.Wanted()
+	a.shownWanted, a.ownsPrepared = a.in.Wanted(), false
 	a.readers.publishApplied(&a.pos, appliedStatus{
 		index: a.pos.Index, item: a.pos.Item, own: a.in.own,
 		resolved: a.mark.Rev, wanted: a.shownWanted, mustFlush: a.mustFlush, counters: a.counters,

@@ -42,9 +42,8 @@ func (a *applier) applied(h raftstore.Handle) {
 	if f := a.cfg.Observer.Position; f != nil {
 		f(&a.pos)
 	}
-	if a.entryEffects() > effectsKeptMax {
-		a.entry = regionpb.Entry{}
-	}
+	a.entry.Clear()
+	a.version = mvcc.Version{}
 	if replies := a.replies; replies != nil {
 		a.replies = nil
 		if h != nil {
@@ -63,15 +62,8 @@ func (a *applier) reply(x answer) {
 	*a.replies = append(*a.replies, x)
 }
 
-// effectsKeptMax is how many effects the entry that apply reuses may keep room for.
-const effectsKeptMax = 16 << 10
-
-func (a *applier) entryEffects() (n int) {
-	for i := range a.entry.Commands {
-		n += cap(a.entry.Commands[i].Effects)
-	}
-	return n
-}
+// eventsAheadMax bounds the room that is made for an item's events before they are known.
+const eventsAheadMax = 16 << 10
 
 // writePosition puts the position into batch and commits it.
 func (a *applier) writePosition(batch mvcc.Batch) error {
@@ -108,7 +100,7 @@ func (a *applier) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 	track := resolves(entries)
 	rev := it.Base
 	if a.cfg.Observer.Events != nil {
-		a.events = slices.Grow(a.events, int(min(it.Count, effectsKeptMax))) // most commands have one event; an import may have none
+		a.events = slices.Grow(a.events, int(min(it.Count, eventsAheadMax))) // most commands have one event; an import may have none
 	}
 	for i := range entries {
 		info := &entries[i]
@@ -218,7 +210,8 @@ func (a *applier) putEffects(batch mvcc.Batch, effects []regionpb.Effect, subs [
 		if f.Bulk() {
 			continue // the sweep wrote it
 		}
-		v := mvcc.Version{Key: f.Key, Mod: rev, Sub: int64(i)}
+		v := &a.version
+		*v = mvcc.Version{Key: f.Key, Mod: rev, Sub: int64(i)}
 		if subs != nil {
 			v.Sub = subs[i]
 		}
@@ -240,14 +233,14 @@ func (a *applier) putEffects(batch mvcc.Batch, effects []regionpb.Effect, subs [
 				a.creates[string(f.Key)] = v.Create
 			}
 		}
-		if err := batch.Put(&v); err != nil {
+		if err := batch.Put(v); err != nil {
 			return fmt.Errorf("applying revision %d: %w", rev, err)
 		}
-		a.counts.Apply(&v)
+		a.counts.Apply(v)
 		if f.Delete && f.Detach != 0 {
 			a.recent.forget(f.Key) // keys that end with their leases are seldom written again
 		} else {
-			a.recent.stage(&v)
+			a.recent.stage(v)
 		}
 		if f.Detach != 0 {
 			if err := batch.Detach(f.Detach, f.Key); err != nil {
@@ -255,7 +248,7 @@ func (a *applier) putEffects(batch mvcc.Batch, effects []regionpb.Effect, subs [
 			}
 		}
 		if a.cfg.Observer.Events != nil && (lastOf == nil || lastOf[string(f.Key)] == i) {
-			a.events = append(a.events, v)
+			a.events = append(a.events, *v)
 		}
 	}
 	return nil

@@ -44,7 +44,10 @@ func (a *applier) applyPrepares(e *regionpb.Entry, p *proposal) error {
 
 // copyPrepared makes the prepared set safe to change: published positions share the old slice.
 func (a *applier) copyPrepared(room int) {
-	a.pos.Prepared = append(make([]regionpb.Prepared, 0, len(a.pos.Prepared)+room), a.pos.Prepared...)
+	if !a.ownsPrepared {
+		a.pos.Prepared = append(make([]regionpb.Prepared, 0, len(a.pos.Prepared)+room), a.pos.Prepared...)
+		a.ownsPrepared = true
+	}
 }
 
 func (a *applier) prepared(attempt pdpb.AttemptID) (int, bool) {
@@ -53,8 +56,12 @@ func (a *applier) prepared(attempt pdpb.AttemptID) (int, bool) {
 
 // applyDecisions ends attempts, after the item's entries (P3).
 func (a *applier) applyDecisions(batch mvcc.Batch, it *pdpb.Item) (err error) {
-	if len(it.Decisions) > 0 {
-		a.copyPrepared(0)
+	if len(it.Decisions) == 0 {
+		return nil
+	}
+	a.copyPrepared(0)
+	if a.cfg.Observer.Events != nil {
+		a.events = slices.Grow(a.events, a.committedEffects(it.Decisions))
 	}
 	for _, d := range it.Decisions {
 		i, ok := a.prepared(d.Attempt)
@@ -97,7 +104,21 @@ func (a *applier) applyDecisions(batch mvcc.Batch, it *pdpb.Item) (err error) {
 			}
 		}
 	}
+	if len(a.pos.Prepared) == 0 {
+		a.pos.Prepared = nil // an idle replica keeps no room
+	}
 	return nil
+}
+
+// committedEffects counts the effects of the attempts that decisions commit.
+func (a *applier) committedEffects(decisions []pdpb.Decision) (n int) {
+	for _, d := range decisions {
+		i, ok := a.prepared(d.Attempt)
+		if ok && d.Commit {
+			n += len(a.pos.Prepared[i].Effects)
+		}
+	}
+	return n
 }
 
 // failDeciding tells the waiting coordinators that the outcome of their prepares is unknown.

@@ -141,9 +141,6 @@ func TestLongCommandsMemoryIsGivenBack(t *testing.T) {
 	if c := cap(l.r.leader.ov.log); c > undoKeptMax {
 		t.Errorf("the overlay keeps room for %d writes", c)
 	}
-	if c := l.r.applier.entryEffects(); c > effectsKeptMax {
-		t.Errorf("apply keeps room for %d effects", c)
-	}
 	if c := cap(l.r.leader.ev.found); c > foundKeptMax {
 		t.Errorf("evaluation keeps room for %d keys", c)
 	}

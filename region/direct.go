@@ -41,8 +41,13 @@ func DirectLock(owner raftid.StoreID, req *regionpb.DirectRequest, part *regionp
 		request:      regionpb.PrepareRequest{Attempt: req.Attempt, Participants: req.Participants, Subs: part.Subs},
 		reply:        reply,
 	}
+	ops := make([]struct {
+		op  pb.RequestOp
+		put pb.RequestOp_RequestPut
+	}, len(part.Puts))
 	for i, put := range part.Puts {
-		d.txn.Success[i] = &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}}
+		ops[i].put.RequestPut, ops[i].op.Request = put, &ops[i].put
+		d.txn.Success[i] = &ops[i].op
 	}
 	l := &Lock{
 		Attempt: req.Attempt, Age: req.Attempt, Owner: owner, Epoch: part.Epoch, Fence: req.Fence,

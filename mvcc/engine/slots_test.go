@@ -53,6 +53,18 @@ func TestLoadedSlotsAreTaken(t *testing.T) {
 	}
 }
 
+func TestImportedSlotsAreTaken(t *testing.T) {
+	from, e := openMem(t, vfs.NewMem()), openMem(t, vfs.NewMem())
+	defer from.Close()
+	defer e.Close()
+	commit(t, from, 1, []mvcc.Version{{Key: append(groupSpan(1).Start, 'a'), Mod: 5, Create: 5, Version: 1}}, []byte("position"))
+	stream, position := export(t, from, 1)
+	install(t, e, 1, stream, position)
+	if err := putSlot(e, "b", 5, 0); !errors.Is(err, mvcc.ErrSlotTaken) {
+		t.Errorf("got %v", err)
+	}
+}
+
 // Five regions apply their parts of the same transactions, one region after the other.
 func TestRegionsNeedNoLookupOfSlots(t *testing.T) {
 	e := openMem(t, vfs.NewMem())

@@ -227,7 +227,7 @@ func (c *Core) tell(res *CutResult, region pdpb.RegionID, d pdpb.Decision) {
 	it := &res.Items[i]
 	it.Decisions = append(it.Decisions, d)
 	if n := len(g.items); n > 0 && g.items[n-1].N == it.N {
-		g.items[n-1].Decisions = slices.Clone(it.Decisions)
+		g.items[n-1].Decisions = slices.Clip(it.Decisions)
 	}
 }
 

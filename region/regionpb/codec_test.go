@@ -6,7 +6,10 @@ import (
 	"math"
 	"math/rand/v2"
 	"reflect"
+	"runtime"
+	"slices"
 	"testing"
+	"weak"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -84,12 +87,39 @@ func TestEntryRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	e := testEntry
-	e.Seals = nil
-	data := e.Encode()
+	data := testEntry.Encode()
 	var got Entry
 	if n := testing.AllocsPerRun(100, func() { must(DecodeEntry(data, &got)) }); n != 0 {
 		t.Errorf("decoding into a used entry allocates %v times", n)
+	}
+}
+
+func TestClearedEntryKeepsNoPayload(t *testing.T) {
+	var e Entry
+	var payloads []weak.Pointer[byte]
+	for _, from := range []*Entry{{Commands: slices.Repeat(testEntry.Commands, 2), Prepares: testPrepares}, &testEntry} {
+		data := from.Append(nil)
+		must(DecodeEntry(data, &e))
+		payloads = append(payloads, weak.Make(&data[0]))
+	}
+	e.Clear()
+	runtime.GC()
+	for i, payload := range payloads {
+		if payload.Value() != nil {
+			t.Errorf("payload %d is alive", i)
+		}
+	}
+	runtime.KeepAlive(&e)
+}
+
+func TestClearedEntryKeepsBoundedRoom(t *testing.T) {
+	for effects, kept := range map[int]bool{100: true, effectsKeptMax + 1: false} {
+		var e Entry
+		must(DecodeEntry((&Entry{Commands: []Command{{Effects: make([]Effect, effects)}}}).Encode(), &e))
+		e.Clear()
+		if (cap(e.arena) > 0) != kept {
+			t.Errorf("after %d effects, there is room for %d", effects, cap(e.arena))
+		}
 	}
 }
 

@@ -323,7 +323,8 @@ func Peek(data []byte) (Summary, error) {
 	return s, d.Err()
 }
 
-// head reads everything before the commands and returns the total number of effects.
+// head reads everything before the commands and returns the total number of effects. It reuses the slices of s, which
+// must be empty.
 func (d *decoder) head(s *Summary) (effects int) {
 	d.Version(kindEntry)
 	flags := d.Byte()
@@ -336,18 +337,12 @@ func (d *decoder) head(s *Summary) (effects int) {
 	s.Commands, effects = int(d.Uvarint()), int(d.Uvarint()) // DecodeEntry holds them against the body
 	if n := d.Len(8); n > 0 {
 		region, inc, first := RegionID(d.Uvarint()), uint32(d.Uvarint()), d.Uvarint()
-		s.Seals = make([]pdpb.Item, n)
+		s.Seals = slices.Grow(s.Seals, n)[:n]
 		for i := range s.Seals {
 			s.Seals[i] = pdpb.Item{Region: region, Incarnation: inc, N: first + uint64(i),
 				Cut: pdpb.Cut(d.Uvarint()), Upto: d.Uvarint(), UptoTerm: d.Uvarint(), Cum: d.Uvarint(),
-				Count: d.Uvarint(), Base: mvcc.Revision(d.Uvarint()), Fence: pdpb.Fence(d.Uvarint())}
-			for m := d.Len(2); m > 0; m-- {
-				x := pdpb.Decision{Attempt: pdpb.AttemptID(d.Uvarint())}
-				if outcome := d.Uvarint(); outcome > 0 {
-					x.Commit, x.Rev = true, mvcc.Revision(outcome-1)
-				}
-				s.Seals[i].Decisions = append(s.Seals[i].Decisions, x)
-			}
+				Count: d.Uvarint(), Base: mvcc.Revision(d.Uvarint()), Fence: pdpb.Fence(d.Uvarint()),
+				Decisions: d.sealedDecisions(s.Seals[i].Decisions[:0])}
 		}
 	}
 	if flags&entPrepares != 0 {
@@ -355,6 +350,7 @@ func (d *decoder) head(s *Summary) (effects int) {
 		if n == 0 {
 			d.Fail("prepares")
 		}
+		s.Facts = slices.Grow(s.Facts, n)
 		for range n {
 			attempt := pdpb.AttemptID(d.Uvarint())
 			s.Facts = append(s.Facts, pdpb.Fact{Attempt: attempt, Writes: d.Bool(), Participants: d.participants(attempt)})
@@ -372,11 +368,41 @@ func (d *decoder) head(s *Summary) (effects int) {
 	return effects
 }
 
+func (d *decoder) sealedDecisions(list []pdpb.Decision) []pdpb.Decision {
+	n := d.Len(2)
+	list = slices.Grow(list, n)
+	for range n {
+		x := pdpb.Decision{Attempt: pdpb.AttemptID(d.Uvarint())}
+		if outcome := d.Uvarint(); outcome > 0 {
+			x.Commit, x.Rev = true, mvcc.Revision(outcome-1)
+		}
+		list = append(list, x)
+	}
+	return list
+}
+
+// effectsKeptMax is how many effects an entry that is reused may keep room for.
+const effectsKeptMax = 16 << 10
+
+// Clear drops all references to the payloads that were decoded into e, and keeps the room for the next. An idle replica
+// would otherwise keep them alive.
+func (e *Entry) Clear() {
+	if cap(e.arena) > effectsKeptMax {
+		*e = Entry{}
+		return
+	}
+	clear(e.arena)
+	clear(e.Commands)
+	clear(e.facts)
+	*e = Entry{Seals: e.Seals[:0], Commands: e.Commands[:0], arena: e.arena[:0], facts: e.facts[:0]}
+}
+
 // DecodeEntry reads a payload made by Encode into e, whose slices it reuses. Keys and values may
 // alias data, which must not change while they are in use.
 func DecodeEntry(data []byte, e *Entry) error {
+	e.Clear()
 	d := newDecoder(data)
-	var s Summary
+	s := Summary{Seals: e.Seals, Facts: e.facts}
 	total := d.head(&s)
 	if s.packed {
 		d.unpack()
@@ -388,15 +414,10 @@ func DecodeEntry(data []byte, e *Entry) error {
 	if d.Err() != nil {
 		return d.Err()
 	}
-	e.Term, e.Index, e.Fence, e.Seals = s.Term, s.Index, s.Fence, s.Seals
-	if cap(e.Commands) < s.Commands {
-		e.Commands = make([]Command, s.Commands)
-	}
-	e.Commands = e.Commands[:s.Commands]
-	if cap(e.arena) < total {
-		e.arena = make([]Effect, total)
-	}
-	free := e.arena[:total]
+	e.Term, e.Index, e.Fence, e.Seals, e.facts = s.Term, s.Index, s.Fence, s.Seals, s.Facts
+	e.Commands = slices.Grow(e.Commands, s.Commands)[:s.Commands]
+	e.arena = slices.Grow(e.arena, total)[:total]
+	free := e.arena
 	for i := range e.Commands {
 		n := d.Len(2)
 		if n > len(free) {
@@ -420,7 +441,6 @@ func DecodeEntry(data []byte, e *Entry) error {
 	if len(free) != 0 {
 		d.Fail("effects")
 	}
-	e.Prepares, e.Split, e.Import = nil, nil, nil // what is prepared outlives the entry
 	if s.Import {
 		e.Import = d.imported(s.Count)
 	}
@@ -430,7 +450,8 @@ func DecodeEntry(data []byte, e *Entry) error {
 			e.Split = &Split{Key: f.Key, Child: f.Child, Auto: f.Auto}
 			break
 		}
-		p := d.prepared()
+		e.Prepares = slices.Grow(e.Prepares, len(s.Facts)-i) // not reused: what is prepared outlives the entry
+		p := d.prepared(f.Participants)
 		if p.Attempt != f.Attempt || (len(p.Effects) > 0) != f.Writes || !slices.Equal(p.Participants, f.Participants) {
 			d.Fail("prepare")
 		}

@@ -109,7 +109,7 @@ func DecodePosition(data []byte) (Position, error) {
 		p.Descriptor.Origin = pdpb.Origin{Region: RegionID(d.Uvarint()), Index: d.Uvarint()}
 	}
 	for n := d.Len(3); n > 0; n-- {
-		p.Prepared = append(p.Prepared, d.prepared())
+		p.Prepared = append(p.Prepared, d.prepared(nil))
 	}
 	if p.Meta = d.Bytes(); first&positionSweeping != 0 {
 		p.Sweep = d.sweepCursor()

@@ -62,7 +62,9 @@ type Entry struct {
 	Split       *Split     // alone in its entry
 	Import      *Import    // likewise
 
-	arena []Effect // where DecodeEntry keeps the effects of all commands
+	// DecodeEntry keeps the effects of all commands here, and what the head says of the prepares.
+	arena []Effect
+	facts []pdpb.Fact
 }
 
 // Split gives the region's keys from Key on to another one, which begins with it.

@@ -146,11 +146,15 @@ func (d *decoder) subEffects() (effects []Effect, subs []int64) {
 	return effects, subs
 }
 
-// prepared reads what Prepared.append wrote; keys and values alias the input, slices do not.
-func (d *decoder) prepared() (p Prepared) {
+// prepared reads what Prepared.append wrote; keys and values alias the input, slices do not. If its participants
+// are the expected ones, it shares that list.
+func (d *decoder) prepared(expected []RegionID) (p Prepared) {
 	before := d.Rest()
 	p.Attempt = pdpb.AttemptID(d.Uvarint())
-	p.Participants = d.participants(p.Attempt)
+	p.Participants = expected
+	if !d.skipRegions(expected) {
+		p.Participants = d.participants(p.Attempt)
+	}
 	p.Locks = d.locks()
 	p.Effects, p.Subs = d.subEffects()
 	p.Records = d.records()
@@ -416,6 +420,19 @@ func appendRegions(b []byte, list []RegionID) []byte {
 		b = binary.AppendUvarint(b, uint64(id))
 	}
 	return b
+}
+
+// skipRegions reads a list if it is the one given, and otherwise nothing.
+func (d *decoder) skipRegions(list []RegionID) bool {
+	ahead := *d
+	same := ahead.Uvarint() == uint64(len(list))
+	for _, id := range list {
+		same = same && ahead.Uvarint() == uint64(id)
+	}
+	if same {
+		*d = ahead
+	}
+	return same
 }
 
 func (d *decoder) participants(attempt pdpb.AttemptID) []RegionID {
