@@ -15,8 +15,9 @@ import (
 	"braid/cmd/internal/tools/cli"
 )
 
-const scaleHelp = `Start local clusters of several sizes, one after another, and load each with puts and linearizable
-gets. A single Raft group, and etcd if --etcd names it, run on three nodes.
+const scaleHelp = `Start local clusters of several sizes, and load each with puts and linearizable gets. A single Raft
+group, and etcd if --etcd names it, run on three nodes. All clusters run together, and are warmed up
+until their memory stops growing. They then take turns at the samples.
 
 Clients grow with the nodes, and puts run until the scheduler has finished spreading them. The report
 says how long that took, and how many puts had an unknown outcome. It also gives the peer messages,
@@ -64,6 +65,7 @@ func scaleCommand() *cobra.Command {
 	fs.Int64Var(&o.Keys, "keys", 1_800_000, "size of the key space")
 	fs.DurationVar(&o.Settle, "settle", 5*time.Second, "least time under load before the first measurement")
 	fs.DurationVar(&o.SchedulerTimeout, "scheduler-timeout", 3*time.Minute, "longest further wait for the scheduler to finish, which includes 9 s or more without an operator; 0 does not wait")
+	fs.DurationVar(&o.WarmTimeout, "warm-timeout", 2*time.Minute, "longest further wait for a cluster's memory to stop growing under each load; 0 does not wait")
 	fs.DurationVar(&o.Duration, "duration", 8*time.Second, "time of each measurement")
 	fs.IntVar(&o.RegionsPerNode, "regions-per-node", 0, "split in advance and spread the leaders (default: leave it to the scheduler)")
 	fs.IntVar(&o.Regions, "regions", 0, "split each new cluster into this many regions, and let the scheduler place them")
@@ -73,7 +75,7 @@ func scaleCommand() *cobra.Command {
 	fs.StringVar(&o.Cgroup, "cgroup", "", "directory of the cgroup in which to create one child per node (default: this process's)")
 	fs.StringVar(&o.Dir, "dir", os.TempDir(), "directory for the clusters' data, which is removed afterwards")
 	fs.StringVar(&save, "save", "", "also write the results to this JSON file")
-	fs.StringVar(&o.Keep, "keep", "", "JSON file that gets the results after each cluster; clusters in it are not measured again")
+	fs.StringVar(&o.Keep, "keep", "", "JSON file that gets the results after each load; clusters in it are not measured again")
 	fs.StringVar(&plot, "plot", "", "plot the results to this SVG file")
 	cli.OutputFlag(fs, &output)
 	fs.BoolVarP(&quiet, "quiet", "q", false, "print nothing but the results")

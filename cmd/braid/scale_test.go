@@ -2,7 +2,9 @@ package main
 
 import (
 	"fmt"
+	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,7 +19,7 @@ func TestScaleCountsWorkOfRealNodes(t *testing.T) {
 	}
 	var r compare.ScaleReport
 	benchJSON(t, &r, "scale", "--nodes=3", "--systems=multi", "--loads=idle,put", "--regions=4", "--clients=30", "--keys=1000",
-		"--settle=0", "--scheduler-timeout=0", "--duration=1s", "--no-cpu-quota", "--dir="+t.TempDir(), "-q")
+		"--settle=0", "--scheduler-timeout=0", "--warm-timeout=0", "--duration=1s", "--no-cpu-quota", "--dir="+t.TempDir(), "-q")
 	if len(r.Table) != 1 || len(r.Idle) != 1 {
 		t.Fatalf("measured %+v and %+v", r.Table, r.Idle)
 	}
@@ -53,7 +55,7 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 			if loads == "list" {
 				samples = 2
 			}
-			benchJSON(t, &r, "scale", "--nodes=3", "--systems=multi", "--loads="+loads, fmt.Sprint("--samples=", samples), "--clients=12", "--keys=1000", "--settle=0", "--scheduler-timeout=0",
+			benchJSON(t, &r, "scale", "--nodes=3", "--systems=multi", "--loads="+loads, fmt.Sprint("--samples=", samples), "--clients=12", "--keys=1000", "--settle=0", "--scheduler-timeout=0", "--warm-timeout=0",
 				"--duration=1s", "--no-cpu-quota", fmt.Sprintf("--before-split=%t", beforeSplit), "--dir="+t.TempDir(), "-q")
 			var measured []string
 			for _, row := range r.Table {
@@ -72,8 +74,29 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 	}
 }
 
+func TestScaleSamplesWarmClustersInTurns(t *testing.T) {
+	t.Parallel()
+	if testing.Short() || runtime.GOOS != "linux" {
+		t.Skip("runs clusters, and reads /proc")
+	}
+	out, err := program(t, "real", "bench", "scale", "--nodes=3", "--systems=multi,single", "--loads=put", "--samples=2", "--clients=12", "--keys=1000",
+		"--settle=0", "--scheduler-timeout=0", "--warm-timeout=2s", "--duration=1s", "--no-cpu-quota", "--dir="+t.TempDir()).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	var turns []string
+	for _, m := range regexp.MustCompile(`(multi|single), 3 nodes: put(, at the end of the warm-up)?: \S+ puts per second`).FindAllStringSubmatch(string(out), -1) {
+		turns = append(turns, m[1]+m[2])
+	}
+	// A disturbed sample is repeated, and the second round begins with the cluster that ended the first.
+	want := []string{"multi, at the end of the warm-up", "single, at the end of the warm-up", "multi", "single", "multi"}
+	if !slices.Equal(slices.Compact(turns), want) {
+		t.Errorf("the turns were %q:\n%s", turns, out)
+	}
+}
+
 func TestScaleRefusesBadChoices(t *testing.T) {
-	for _, flags := range []string{"--loads=pot", "--loads=", "--loads=idle --plot=unused.svg", "--binary=/no/file", "--regions=-1", "--nodes=31",
+	for _, flags := range []string{"--loads=pot", "--loads=", "--loads=idle --plot=unused.svg", "--binary=/no/file", "--regions=-1", "--warm-timeout=-1s", "--nodes=31",
 		"--before-split", "--loads=list --samples=0", "--loads=table --regions=4", "--loads=list --duration=1ms"} {
 		expectUsageError(t, "bench scale "+flags)
 	}

@@ -40,6 +40,8 @@ type ScaleOptions struct {
 	// A cluster's first load runs for Settle before it is measured, and then until the scheduler has finished, but at
 	// most for SchedulerTimeout.
 	Settle, SchedulerTimeout, Duration time.Duration
+	// Each load then runs until the cluster is warm, but at most for WarmTimeout.
+	WarmTimeout time.Duration
 	// RegionsPerNode splits the key space in advance and spreads the leaders; 0 leaves it to the scheduler.
 	RegionsPerNode int
 	// Regions, if not 0, is the number of regions into which a new cluster is split. The scheduler places them.
@@ -75,6 +77,7 @@ func (o *ScaleOptions) Validate() error {
 		require(o.clients(n) >= n, "%d clients cannot load %d nodes", o.clients(n), n)
 	}
 	require(o.SchedulerTimeout >= 0, "the scheduler's timeout cannot be negative")
+	require(o.WarmTimeout >= 0, "the timeout of the warm-up cannot be negative")
 	require(o.Keys >= keysMin && o.Keys <= 1e9, "there must be between %d and a billion keys", keysMin)
 	require(o.RegionsPerNode >= 0 && o.RegionsPerNode <= 64, "there must be between 0 and 64 regions per node")
 	require(o.Regions >= 0 && o.Regions <= scaleRegionsMax, "there must be between 0 and %d regions", scaleRegionsMax)
@@ -94,11 +97,12 @@ func (o *ScaleOptions) Validate() error {
 	return errors.Join(errs...)
 }
 
-// RunScale measures one cluster after another. With an error, the report has the finished ones.
+// RunScale runs all clusters of a load together. They take turns at its samples, so that a change in the machine's speed
+// meets them all. With an error, the report has the finished loads.
 func RunScale(ctx context.Context, o ScaleOptions) (*ScaleReport, error) {
 	r := &ScaleReport{
 		Command: o.Command, Machine: machine(), Date: today(), Clients: o.clients(scaleReplicas), Keys: o.Keys,
-		SettleSeconds: o.Settle.Seconds(), MeasuredSeconds: o.Duration.Seconds(), RegionsPerNode: o.RegionsPerNode,
+		SettleSeconds: o.Settle.Seconds(), WarmSeconds: o.WarmTimeout.Seconds(), MeasuredSeconds: o.Duration.Seconds(), RegionsPerNode: o.RegionsPerNode,
 		Regions: o.Regions, Replicas: o.Replicas, Loads: o.Loads, BeforeSplit: o.BeforeSplit, Samples: o.Samples,
 	}
 	if err := o.Validate(); err != nil {
@@ -130,7 +134,7 @@ func (o *ScaleOptions) measure(ctx context.Context, quotas *cpuquota.Quotas, r *
 		// A load runs on the layout that the earlier ones of its group left, so a group is resumed as a whole.
 		missing := slices.DeleteFunc(o.clusters(o.sizes), func(c clusterID) bool { return r.hasGroup(g, c) })
 		p := plan[*scaleRun]{
-			clusters: missing, life: alone, rounds: o.Samples, phases: g.phases(o.BeforeSplit), dependent: true,
+			clusters: missing, life: together, rounds: o.Samples, phases: g.phases(o.BeforeSplit), dependent: true,
 			configure: func(s *servers) error {
 				o.configure(s, quotas)
 				return nil

@@ -131,3 +131,16 @@ func TestSchedulerFinishesAfterAQuietTime(t *testing.T) {
 		}
 	}
 }
+
+func TestClusterIsWarmOnceItsMemoryStopsGrowing(t *testing.T) {
+	m, begin := warmMeter{window: 2 * time.Second}, time.Now()
+	for second, step := range []struct {
+		mib  float64
+		warm bool
+	}{{100, false}, {100, false}, {110, false}, {120, false}, {120, false}, {90, true}, {121, true}, {130, false}} {
+		elapsed := time.Duration(second) * time.Second
+		if got := m.observe(usage{at: begin.Add(elapsed), cpu: elapsed, anonymous: step.mib}); got != step.warm {
+			t.Errorf("after %v with %v MiB, warm is %t", elapsed, step.mib, got)
+		}
+	}
+}

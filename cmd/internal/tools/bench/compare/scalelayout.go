@@ -63,7 +63,6 @@ func (w *layoutWait) finished(ctx context.Context) (bool, error) {
 		}
 	}
 	o, row, waited := w.run.opts, &w.run.row, time.Since(w.began)
-	row.WaitedSeconds = waited.Seconds()
 	least, limit := o.Settle, o.Settle+o.SchedulerTimeout
 	if !w.first {
 		least, limit = 0, min(o.SchedulerTimeout, schedulerQuiet)

@@ -54,8 +54,11 @@ func (r *ScaleReport) Render(p *render.Page) {
 		if row.SchedulerBusy {
 			p.Line("%s, %s: the scheduler had not finished.", row.cluster(), row.Load)
 		}
+		if row.Cold {
+			p.Line("%s, %s: its memory was still growing, so the rate may be too low.", row.cluster(), row.Load)
+		}
 		if row.Result.Stolen > stealMax || row.BeforeSplit != nil && row.BeforeSplit.Stolen > stealMax {
-			p.Line("%s, %s: the host took over %.0f%% of the CPU, so the result is unreliable.", row.cluster(), row.Load, 100*stealMax)
+			p.Line("%s, %s: the host and other clusters took over %.0f%% of the CPU, so the result is unreliable.", row.cluster(), row.Load, 100*stealMax)
 		}
 	}
 	if r.QuotaSkipped != "" && len(r.Table) > 0 {

@@ -18,6 +18,7 @@ type ScaleReport struct {
 	ClientsPerNode  int     `json:"clients_per_node,omitempty"`
 	Keys            int64   `json:"keys"`
 	SettleSeconds   float64 `json:"settle_seconds"`
+	WarmSeconds     float64 `json:"warm_timeout_seconds,omitempty"`
 	MeasuredSeconds float64 `json:"measured_seconds"`
 	RegionsPerNode  int     `json:"regions_per_node,omitempty"`
 	Regions         int     `json:"regions,omitempty"`
@@ -40,7 +41,7 @@ func (r *ScaleReport) replicas() int { return cmp.Or(r.Replicas, scaleReplicas) 
 
 // settings is what must be equal for two reports to be merged.
 func (r *ScaleReport) settings() string {
-	return fmt.Sprint(r.Machine, r.Clients, r.ClientsPerNode, r.Keys, r.SettleSeconds, r.MeasuredSeconds, r.RegionsPerNode, r.QuotaCores,
+	return fmt.Sprint(r.Machine, r.Clients, r.ClientsPerNode, r.Keys, r.SettleSeconds, r.WarmSeconds, r.MeasuredSeconds, r.RegionsPerNode, r.QuotaCores,
 		r.Regions, r.replicas(), r.BeforeSplit, max(r.Samples, 1))
 }
 
@@ -85,9 +86,10 @@ type ScaleRow struct {
 	Load   string `json:"load"`
 	System string `json:"system"`
 	Nodes  int    `json:"nodes"`
-	// WaitedSeconds is how long the load ran before the measurement. SchedulerBusy is set if that was too short.
+	// WaitedSeconds is how long the load ran before the measurement. SchedulerBusy and Cold are set if that was too short.
 	WaitedSeconds float64  `json:"waited_seconds"`
 	SchedulerBusy bool     `json:"scheduler_busy,omitempty"`
+	Cold          bool     `json:"cold,omitempty"`
 	Settling      Settling `json:"settling,omitzero"`
 	// FailedPuts and UnknownOutcomes, which are among them, are of the load put, and include its warm-up.
 	FailedPuts      int64 `json:"failed_puts,omitempty"`
@@ -129,7 +131,7 @@ type RowResult struct {
 	ClientCores  float64 `json:"client_cores"`
 	// NodeCounts divides CountsPerSecond among the nodes, in the order of NodeCPUSeconds.
 	NodeCounts []Counts `json:"node_counts_per_second"`
-	// Stolen is the share of the machine's CPU time that its host took.
+	// Stolen is the share of the machine's CPU time that its host and the other clusters' background work took.
 	Stolen float64           `json:"stolen"`
 	Layout *ScaleLayout      `json:"layout,omitempty"` // at the end
 	Delays *bench.KubeDelays `json:"delays,omitempty"`

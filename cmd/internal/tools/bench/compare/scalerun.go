@@ -23,15 +23,11 @@ const (
 	putsIdleWait = 20 * time.Second
 )
 
-// phases gives each load its own, with a round for each sample.
+// phases gives each load its own, with a round for each sample. All clusters are warm before the first one is sampled.
 func (g scaleGroup) phases(beforeSplit bool) [][]task[*scaleRun] {
 	var first []task[*scaleRun]
 	once := func(name string, measure func(*scaleRun, context.Context) error) {
-		first = append(first, task[*scaleRun]{
-			name:    name,
-			skip:    func(_ clusterID, round int) bool { return round > 0 },
-			measure: func(ctx context.Context, t *scaleRun, _ int) error { return measure(t, ctx) },
-		})
+		first = append(first, firstRound(name, measure))
 	}
 	if g.idle {
 		once(loadIdle, (*scaleRun).measureIdle)
@@ -44,11 +40,20 @@ func (g scaleGroup) phases(beforeSplit bool) [][]task[*scaleRun] {
 		if beforeSplit && load.inTable() {
 			once(load.name+" with the scheduler paused", func(t *scaleRun, ctx context.Context) error { return t.measurePaused(ctx, load) })
 		}
-		phases = append(phases, []task[*scaleRun]{{name: load.name, measure: func(ctx context.Context, t *scaleRun, round int) error {
-			return t.sample(ctx, load, i == 0, round)
-		}}})
+		phases = append(phases, []task[*scaleRun]{
+			firstRound(load.name+", warming up", func(t *scaleRun, ctx context.Context) error { return t.warmUp(ctx, load, i == 0) }),
+			{name: load.name, measure: func(ctx context.Context, t *scaleRun, round int) error { return t.sample(ctx, load, round) }},
+		})
 	}
 	return slices.Insert(phases, 0, first)
+}
+
+func firstRound(name string, measure func(*scaleRun, context.Context) error) task[*scaleRun] {
+	return task[*scaleRun]{
+		name:    name,
+		skip:    func(_ clusterID, round int) bool { return round > 0 },
+		measure: func(ctx context.Context, t *scaleRun, _ int) error { return measure(t, ctx) },
+	}
 }
 
 // scaleRun is the life of one cluster. The quota applies from its start until the fill, and while a load saturates it.
@@ -62,8 +67,9 @@ type scaleRun struct {
 	failed, unknown atomic.Int64
 
 	// Of the load that is being sampled:
-	row     ScaleRow
-	samples []*RowResult
+	row            ScaleRow
+	samples        []*RowResult
+	failedInWarmUp int64
 }
 
 // splitRegions splits a running cluster at the keys. As after a split by size, the new regions start on the nodes of the
@@ -145,23 +151,46 @@ func (t *scaleRun) measurePaused(ctx context.Context, load scaleLoad) (err error
 	return err
 }
 
-// sample measures a load once, and enters its row after the last round. first says whether it is the cluster's first load.
-func (t *scaleRun) sample(ctx context.Context, load scaleLoad, first bool, round int) error {
-	var warm func() (bool, error)
-	if round == 0 {
-		if err := t.beginRow(ctx, load); err != nil {
-			return err
-		}
-		wait := &layoutWait{run: t, first: first, paused: first, began: time.Now()}
-		warm = func() (bool, error) { return wait.finished(ctx) }
+// warmUp runs a load until the scheduler has finished and the cluster is warm. first says whether it is the cluster's
+// first load. The run ends with a measurement that checks the load's effects, and whose rate is discarded.
+func (t *scaleRun) warmUp(ctx context.Context, load scaleLoad, first bool) error {
+	if err := t.beginRow(ctx, load); err != nil {
+		return err
 	}
+	layout := &layoutWait{run: t, first: first, paused: first, began: time.Now()}
+	memory := warmMeter{window: t.opts.Duration}
+	var spread time.Time
+	discarded, err := t.saturate(ctx, load, t.opts.Duration, func() (bool, error) {
+		u, err := t.usage()
+		if err != nil {
+			return false, err
+		}
+		warm := memory.observe(u) || t.opts.WarmTimeout == 0
+		if spread.IsZero() {
+			finished, err := layout.finished(ctx)
+			if !finished || err != nil {
+				return false, err
+			}
+			spread = time.Now()
+		}
+		t.row.WaitedSeconds, t.row.Cold = time.Since(layout.began).Seconds(), !warm
+		return warm || time.Since(spread) >= t.opts.WarmTimeout, nil
+	})
+	if err != nil {
+		return err
+	}
+	t.failedInWarmUp = discarded.Failed
+	return nil
+}
+
+// sample measures a load once, and enters its row after the last round.
+func (t *scaleRun) sample(ctx context.Context, load scaleLoad, round int) error {
 	var sample *RowResult
 	err := undisturbed(t.note, func() (stolen float64, err error) {
-		sample, err = t.saturate(ctx, load, t.opts.Duration, warm)
+		sample, err = t.saturate(ctx, load, t.opts.Duration, nil)
 		if err != nil {
 			return 0, err
 		}
-		warm = nil
 		return sample.Stolen, nil
 	})
 	if err != nil {
@@ -187,6 +216,7 @@ func (t *scaleRun) beginRow(ctx context.Context, load scaleLoad) error {
 
 func (t *scaleRun) finishRow(ctx context.Context, load scaleLoad) (err error) {
 	t.row.setSamples(t.samples)
+	t.row.Result.Failed += t.failedInWarmUp
 	if load.name == loadPut { // the cluster's first load
 		t.row.FailedPuts, t.row.UnknownOutcomes = t.failed.Load(), t.unknown.Load()
 	}
@@ -218,7 +248,7 @@ func (t *scaleRun) runOptions(clients int, warmUp, duration time.Duration) bench
 
 // measureSteady measures the delays at a fixed rate, without the quota.
 func (t *scaleRun) measureSteady(ctx context.Context, load scaleLoad) (*SteadyResult, error) {
-	if err := t.awaitCompactions(ctx, scaleIdleWait); err != nil {
+	if err := errors.Join(t.awaitCompactions(ctx, scaleIdleWait), t.awaitOthers(ctx, scaleIdleWait)); err != nil {
 		return nil, err
 	}
 	m := &scaleMeter{servers: t.servers}
@@ -241,6 +271,9 @@ func (t *scaleRun) saturate(ctx context.Context, load scaleLoad, duration time.D
 			return nil, err
 		}
 	}
+	if err := t.awaitOthers(ctx, scaleIdleWait); err != nil {
+		return nil, err
+	}
 	if err := t.enforce(true); err != nil {
 		return nil, err
 	}
@@ -258,7 +291,12 @@ func (t *scaleRun) saturate(ctx context.Context, load scaleLoad, duration time.D
 	if err != nil {
 		return nil, err
 	}
-	t.note(fmt.Sprintf("%s: %s %ss per second", load.name, bench.FormatNumber(r.PerSecond), load.request))
+	r.Stolen = max(r.Stolen-t.othersIdleShare(), 0) // a repetition would meet that too
+	title := load.name
+	if warm != nil {
+		title += ", at the end of the warm-up"
+	}
+	t.note(fmt.Sprintf("%s: %s %ss per second", title, bench.FormatNumber(r.PerSecond), load.request))
 	for _, text := range slices.Sorted(maps.Keys(sample.errors)) {
 		t.note(fmt.Sprintf("%s: %d failed with %q", load.name, sample.errors[text], text))
 	}

@@ -36,10 +36,8 @@ func (s *side) beginTurn(ctx context.Context, st stage, round int) error {
 	if st.passive {
 		return nil
 	}
-	if len(s.others) > 0 {
-		if err := s.awaitIdle(ctx, longSettle*s.Settle, len(s.others), func() (time.Duration, error) { return s.othersCPU(), nil }); err != nil {
-			return err
-		}
+	if err := s.awaitOthers(ctx, longSettle*s.Settle); err != nil {
+		return err
 	}
 	began := time.Now()
 	if err := s.readFiles(ctx); err != nil {
@@ -81,6 +79,18 @@ func (s *servers) settle(ctx context.Context, limit time.Duration) error {
 		u, err := s.usage()
 		return u.cpu, err
 	})
+}
+
+// awaitOthers is settle for the clusters that run beside this one.
+func (s *servers) awaitOthers(ctx context.Context, limit time.Duration) error {
+	clusters := 0
+	for _, other := range s.others {
+		clusters += max(other.nodes/3, 1)
+	}
+	if clusters == 0 {
+		return nil
+	}
+	return s.awaitIdle(ctx, limit, clusters, func() (time.Duration, error) { return s.othersCPU(), nil })
 }
 
 // awaitIdle allows for the heartbeats of so many clusters of three nodes.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"time"
 
 	"github.com/prometheus/procfs"
@@ -14,6 +15,8 @@ import (
 const (
 	// stealMax is the share of the machine's CPU time that its host and the other clusters may take during a measurement.
 	stealMax = 0.1
+	// idleNodeCores is what the heartbeats and timers of a node without load take.
+	idleNodeCores = 0.012
 	// attemptsMax bounds the repetitions on a host that stays busy.
 	attemptsMax = 3
 )
@@ -127,6 +130,15 @@ func (s *servers) othersCPU() (sum time.Duration) {
 		}
 	}
 	return sum
+}
+
+// othersIdleShare is the share of the machine that the other clusters take without any load.
+func (s *servers) othersIdleShare() float64 {
+	nodes := 0
+	for _, other := range s.others {
+		nodes += other.nodes
+	}
+	return idleNodeCores * float64(nodes) / float64(runtime.NumCPU())
 }
 
 // undisturbed repeats a measurement during which too much CPU time was stolen. The last attempt stands.
