@@ -23,9 +23,12 @@ ci:
     needs: [program protoc protobuf-compiler]
     run: .ci/generated
     limit: 10m
-  # This only plans the build, which shows that the patches of the dilated clock still apply.
+  # These only plan the builds, which shows that the patches of the runtime still apply.
   - name: dilate
     run: test "$(go env GOOS)/$(go env GOARCH)" != linux/amd64 || cmd/dist/dilate 8 bin/braid-x8 -pgo=off -n 2>&1 | tail -n 3
+    limit: 5m
+  - name: marked
+    run: cmd/dist/marked bin/braid-marked -pgo=off -n 2>&1 | tail -n 3
     limit: 5m
   # Tests mostly wait, so the work that only needs CPU runs beside them at the lowest priority.
   - name: static

@@ -5,244 +5,190 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
-	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/google/pprof/profile"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
+	"braid/cmd/internal/rpc/adminpb"
 	"braid/cmd/internal/tools/bench"
-	"braid/watchsvc"
+	"braid/internal/backoff"
 )
 
-// Ceilings is the suite that finds the write rates at which single goroutines would fill a core.
+// Ceilings is the suite that finds the rates at which a single goroutine or mutex would fill a core.
 // cmd/tests/bench/README.md describes its method.
 const Ceilings = "ceilings"
 
 const (
-	oneRegionStage = "one-region"
-	ceilingGoal    = 100_000
+	ceilingGoal = 100_000
+	// ceilingsShown is how many of a load's lowest ceilings are reported.
+	ceilingsShown = 8
+	// ceilingKeysMax fill within seconds.
+	ceilingKeysMax = 50_000
+	drainTimeout   = 2 * time.Minute
 )
 
-// serialStage is work that one goroutine does, known by functions on its stack.
-type serialStage struct {
-	name      string
-	functions []string
-	// perVersion charges it to the versions that MVCC GC removed. In the long run, that is one for each write.
-	perVersion bool
-	// helpers are goroutines that the stage waits for. On a large machine there are helperCount of them.
-	helpers     []string
-	helperCount int
-}
+// ceilingLoad saturates a target. It calls begin when its warm-up ends, and then runs for the time of a profile.
+type ceilingLoad func(ctx context.Context, s *side, target bench.Target, begin func()) (rep *bench.Report, perSecond float64, err error)
 
-// regionWorker is one goroutine only in a cluster with one region.
-const regionWorker = "one region's worker"
-
-// serialStages take a sample in this order, because PD runs on the regions' workers.
-var serialStages = []serialStage{
-	{name: "WAL writer", functions: []string{"braid/raftstore/wal.(*Log).writeLoop"}},
-	{name: "PD", functions: []string{"braid/pd.(*Replica).Work", "braid/pd.(*Replica).Update"}},
-	{name: regionWorker, functions: []string{"braid/raftstore.(*Store).work", "braid/raftstore.(*Store).runDetached"}},
-	{name: "watch hub", functions: []string{"braid/watchsvc.(*Hub).run"}},
-	{name: "watch streams", functions: []string{"braid/gateway.(*watchStream).send"},
-		helpers: []string{"braid/watchsvc.(*Hub).readParallel"}, helperCount: watchsvc.PrefetchersMax},
-	{name: "MVCC GC", functions: []string{"braid/cmd/internal/server/store.(*Collector).collectLoop"}, perVersion: true},
-}
-
-// cpuSample is the CPU time of one call stack, innermost function first.
-type cpuSample struct {
-	stack []string
-	cpu   time.Duration
-}
-
-func parseCPUProfile(data []byte) (samples []cpuSample, err error) {
-	p, err := profile.ParseData(data)
-	if err != nil {
-		return nil, err
-	}
-	cpu, err := p.SampleIndexByName("cpu")
-	if err != nil {
-		return nil, err
-	}
-	for _, s := range p.Sample {
-		sample := cpuSample{cpu: time.Duration(s.Value[cpu])}
-		for _, location := range s.Location {
-			for _, line := range location.Line { // more than one with inlining
-				sample.stack = append(sample.stack, line.Function.Name)
-			}
-		}
-		samples = append(samples, sample)
-	}
-	return samples, nil
-}
-
-// within reports whether a sample is of one of the functions or of their closures.
-func (s cpuSample) within(functions []string) bool {
-	return slices.ContainsFunc(s.stack, func(frame string) bool {
-		return slices.ContainsFunc(functions, func(f string) bool { return frame == f || strings.HasPrefix(frame, f+".func") })
-	})
-}
-
-// busy is the time that the stage would take with a core for each of its goroutines.
-func (st serialStage) busy(c stageCPU) time.Duration {
-	return c.total + c.helpers/time.Duration(max(st.helperCount, 1))
+// ceilingRun is one stage of the suite.
+type ceilingRun struct {
+	name, about string
+	load        ceilingLoad
+	// target prepares the cluster, and returns where the clients connect.
+	target func(*side, context.Context) (bench.Target, error)
+	// oneRegion reports only the region's worker, which the other stages leave out.
+	oneRegion bool
 }
 
 func ceilingsSuite() suite {
+	stages := func(runs ...ceilingRun) (list []stage) {
+		for _, r := range runs {
+			list = append(list, stage{name: r.name, about: r.about, measure: r.measure})
+		}
+		return list
+	}
 	byKind := func(p params) []string {
 		return append(regionsByKind(p.Kube.options(bench.RealisticProfile)), "--enable-pprof")
 	}
+	threeReplicas := func(p params) []string { return append(byKind(p), "--region-replicas=3") }
 	oneRegion := func(params) []string { return []string{"--region-split-bytes=0", "--enable-pprof"} }
+	even := func(p params) []string { return append(evenRegions(p.ceilingKeys(), p.Regions), "--enable-pprof") }
 	return suite{data: params.ceilingsData, multiOnly: true, groups: []group{
-		{life: fresh, once: true, flags: byKind, stages: []stage{{
-			name: Ceilings, about: "CPU per write of each stage that is one goroutine, and the rate that it allows",
-			measure: func(ctx context.Context, s *side) ([]value, error) { return ceilings(ctx, s, false) },
-		}}},
-		{life: fresh, once: true, flags: oneRegion, stages: []stage{{
-			name: oneRegionStage, about: "the same for the worker of a region that takes every write",
-			measure: func(ctx context.Context, s *side) ([]value, error) { return ceilings(ctx, s, true) },
-		}}},
+		{life: fresh, once: true, flags: byKind, stages: stages(ceilingRun{
+			name: Ceilings, about: "the lowest rates that a goroutine or mutex allows Kubernetes' writes", load: saturateKubernetes, target: (*side).allNodes,
+		})},
+		{life: fresh, once: true, flags: threeReplicas, extraNodes: 1, stages: stages(ceilingRun{
+			name: "remote-watchers", about: "the same through a further node that has no replica", load: saturateKubernetes, target: (*side).drainedNode,
+		})},
+		{life: fresh, once: true, flags: oneRegion, stages: stages(ceilingRun{
+			name: "one-region", about: "the same for the worker of a region that takes every write", load: saturateKubernetes, target: (*side).allNodesUnsplit, oneRegion: true,
+		})},
+		{life: fresh, once: true, flags: even, space: params.ceilingKeys, stages: stages(
+			ceilingRun{name: "puts", about: "the same for puts through the node that leads least", load: saturateWith(loadPut), target: (*side).leastLeader},
+			ceilingRun{name: "gets", about: "the same for linearizable gets", load: saturateWith(loadGet), target: (*side).leastLeader},
+		)},
 	}}
 }
 
 func (p params) ceilingsData() string {
-	return fmt.Sprintf("The realistic Kubernetes profile on the objects of %s nodes, at saturation, profiled for %s.\n"+
-		"Each row is of the node on which the stage took most CPU. Larger batches at higher rates would lower the costs.",
-		commas(int64(p.Kube.Nodes)), p.profileTime())
+	return fmt.Sprintf("The realistic Kubernetes profile on the objects of %s nodes, and %d clients on %s keys of %d bytes, at saturation, profiled for %s.\n"+
+		"Each row is of the node on which it took most CPU. Larger batches at higher rates would lower the costs.\n"+
+		"Mutexes and all goroutines are measured only in a binary of cmd/dist/marked.",
+		commas(int64(p.Kube.Nodes)), p.Clients, commas(p.ceilingKeys()), p.ValueSize, p.profileTime())
 }
+
+func (p params) ceilingKeys() int64 { return min(p.Keys, ceilingKeysMax) }
 
 func (p params) profileTime() time.Duration {
 	return max(p.Kube.Duration.Truncate(time.Second), time.Second)
 }
 
-// stageCPU is a stage's time on one node, in all and by the innermost of Braid's functions.
-type stageCPU struct {
-	total      time.Duration
-	helpers    time.Duration // not in total
-	byFunction map[string]time.Duration
+func (s *side) allNodes(context.Context) (bench.Target, error) { return s.target(), nil }
+
+func (s *side) allNodesUnsplit(ctx context.Context) (bench.Target, error) {
+	return s.target(), s.pauseScheduler(ctx, true)
 }
 
-// attribute returns the CPU of each of serialStages.
-func attribute(samples []cpuSample) []stageCPU {
-	stages := make([]stageCPU, len(serialStages))
-	for i := range stages {
-		stages[i].byFunction = map[string]time.Duration{}
+// leastLeader makes one node serve every client, and forward as much as possible.
+func (s *side) leastLeader(ctx context.Context) (bench.Target, error) {
+	l, err := s.leadersAmong(ctx, s.state.Nodes)
+	if err != nil {
+		return bench.Target{}, err
 	}
-	for _, s := range samples {
-		i := slices.IndexFunc(serialStages, func(st serialStage) bool { return s.within(st.functions) })
-		if i < 0 {
-			if i = slices.IndexFunc(serialStages, func(st serialStage) bool { return s.within(st.helpers) }); i >= 0 {
-				stages[i].helpers += s.cpu
-			}
-			continue
+	l.regions[l.main]++
+	return s.subset(s.state.Nodes[slices.Index(l.regions, slices.Min(l.regions))]).target(), nil
+}
+
+// drainedNode moves all replicas off the last node, so that it serves every request and watch from other nodes.
+func (s *side) drainedNode(ctx context.Context) (bench.Target, error) {
+	last := s.subset(s.state.Nodes[s.nodes-1])
+	var store uint64
+	err := last.ask(ctx, func(ctx context.Context, c *clientv3.Client) error {
+		status, err := c.Status(ctx, c.Endpoints()[0])
+		if err != nil {
+			return err
 		}
-		own := s.stack[slices.IndexFunc(s.stack, func(frame string) bool { return strings.HasPrefix(frame, "braid/") })]
-		stages[i].total += s.cpu
-		stages[i].byFunction[strings.TrimPrefix(own, "braid/")] += s.cpu
-	}
-	return stages
-}
-
-func (c stageCPU) top(n int) string {
-	names := slices.SortedFunc(maps.Keys(c.byFunction), func(a, b string) int {
-		return cmp.Or(cmp.Compare(c.byFunction[b], c.byFunction[a]), cmp.Compare(a, b))
+		store = status.Header.MemberId
+		_, err = adminOf(c).DrainStore(ctx, &adminpb.DrainStoreRequest{Store: store})
+		return err
 	})
-	var parts []string
-	for _, name := range names[:min(n, len(names))] {
-		parts = append(parts, fmt.Sprintf("%s %.0f%%", name, 100*c.byFunction[name].Seconds()/c.total.Seconds()))
-	}
-	return strings.Join(parts, ", ")
-}
-
-// profile takes a CPU profile of a node, and saves it if asked to.
-func (s *side) profile(ctx context.Context, node int, prefix string) ([]stageCPU, error) {
-	n := s.state.Nodes[node]
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("%s/debug/pprof/profile?seconds=%.0f", n.Client, s.profileTime().Seconds()), nil)
 	if err != nil {
-		return nil, err
+		return bench.Target{}, fmt.Errorf("failed to drain a node: %w", err)
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return nil, err
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
+	hasReplica := func(r *adminpb.Region) bool {
+		return slices.ContainsFunc(r.Peers, func(p *adminpb.Peer) bool { return p.Store == store })
 	}
-	defer resp.Body.Close()
-	data, err := io.ReadAll(resp.Body)
-	if err != nil {
-		return nil, err
-	}
-	samples, err := parseCPUProfile(data)
-	if err != nil {
-		return nil, fmt.Errorf("%s responded with %s: %w", n.Name, resp.Status, err)
-	}
-	if s.profiles != "" {
-		err = os.WriteFile(filepath.Join(s.profiles, prefix+"-"+n.Name+".pprof"), data, 0o644)
-	}
-	return attribute(samples), err
-}
-
-// ceilings profiles all nodes under a saturating load. One compaction at its start gives MVCC GC the warm-up's versions.
-// With oneRegion it reports only the region's worker, and otherwise all other stages.
-func ceilings(ctx context.Context, s *side, oneRegion bool) (values []value, err error) {
-	saturation, file := "writes at saturation", s.system.Name
-	if oneRegion {
-		saturation, file = saturation+", in one region", file+"-"+oneRegionStage
-		if err := s.pauseScheduler(ctx, true); err != nil { // it would split the region
-			return nil, err
+	for {
+		regions, err := s.regions(ctx)
+		if err != nil || !slices.ContainsFunc(regions, hasReplica) {
+			return last.target(), err
+		}
+		if err := backoff.Sleep(ctx, time.Second); err != nil {
+			return bench.Target{}, fmt.Errorf("the drained node still has replicas: %w", err)
 		}
 	}
+}
+
+// saturateKubernetes compacts once at its start, which gives MVCC GC the warm-up's versions.
+func saturateKubernetes(ctx context.Context, s *side, target bench.Target, begin func()) (*bench.Report, float64, error) {
 	o := s.Kube.options(bench.RealisticProfile)
-	o.Compactions, o.Duration, o.WarmUp = 1, s.profileTime(), s.profileTime()/3
-	if err := s.newPlane(o); err != nil {
+	o.Compactions, o.Duration, o.WarmUp, o.Progress = 1, s.profileTime(), s.profileTime()/3, s.show
+	plane, err := bench.NewControlPlane(target, o)
+	if err != nil {
+		return nil, 0, err
+	}
+	t, err := plane.Saturate(ctx, begin)
+	if err != nil {
+		return nil, 0, err
+	}
+	return t.Report, t.WritesPerSecond, nil
+}
+
+func saturateWith(kind string) ceilingLoad {
+	return func(ctx context.Context, s *side, target bench.Target, begin func()) (*bench.Report, float64, error) {
+		o := s.options(s.Clients, s.profileTime())
+		o.Fill = true
+		rep, err := bench.Run(ctx, target, s.load(kind), o, bench.Observer{Progress: s.show, Begin: func() error {
+			begin()
+			return nil
+		}})
+		if err != nil {
+			return nil, 0, err
+		}
+		return rep, rep.Kind(kind).PerSecond, nil
+	}
+}
+
+// measure profiles all nodes under the load.
+func (r ceilingRun) measure(ctx context.Context, s *side) ([]value, error) {
+	target, err := r.target(s, ctx)
+	if err != nil {
 		return nil, err
 	}
 	var profilers errgroup.Group
-	nodes := make([][]stageCPU, s.nodes)
-	t, err := s.plane.Saturate(ctx, func() {
+	nodes := make([][]cpuSample, s.nodes)
+	rep, perSecond, err := r.load(ctx, s, target, func() {
 		for i := range nodes {
-			profilers.Go(func() (err error) { nodes[i], err = s.profile(ctx, i, file); return err })
+			profilers.Go(func() (err error) { nodes[i], err = s.profile(ctx, i, s.system.Name+"-"+r.name); return err })
 		}
 	})
 	removed, errRemoved := s.metricByNode(ctx, removedMetric) // the cluster is new, so none was removed before
-	if err := errors.Join(err, profilers.Wait(), errRemoved); err != nil {
+	errs := errors.Join(err, profilers.Wait(), errRemoved)
+	if err := cmp.Or(ctx.Err(), errs); err != nil {
 		return nil, err
 	}
-	writes := t.WritesPerSecond * t.Report.Seconds
-	if writes == 0 || nodes[0] == nil {
-		return nil, fmt.Errorf("no write was measured; errors: %v", t.Report.Errors)
+	found := slices.DeleteFunc(lowestCeilings(nodes, perSecond*rep.Seconds, removed), func(c ceiling) bool { return r.oneRegion != (c.name == regionWorker) })
+	if len(found) == 0 {
+		return nil, fmt.Errorf("too little was measured; raise --kubernetes-duration; errors: %v", rep.Errors)
 	}
-	values = []value{{name: saturation, unit: "/s", value: t.WritesPerSecond, higher: true, failed: t.Report.Failed()}}
-	for i, st := range serialStages {
-		if oneRegion != (st.name == regionWorker) {
-			continue
-		}
-		var worst stageCPU
-		var seconds, helpers float64
-		for node, stages := range nodes {
-			count := writes
-			if st.perVersion {
-				count = removed[node]
-			}
-			if each := st.busy(stages[i]).Seconds() / count; count > 0 && each > seconds {
-				worst, seconds, helpers = stages[i], each, stages[i].helpers.Seconds()/count
-			}
-		}
-		if seconds == 0 {
-			err = errors.Join(err, fmt.Errorf("%s: too little was measured; raise --kubernetes-duration", st.name))
-			continue
-		}
-		s.note(fmt.Sprintf("%s, %s of CPU: %s", st.name, worst.total, worst.top(6)))
-		own := seconds - helpers/float64(max(st.helperCount, 1))
-		values = append(values, value{name: st.name + ": CPU per write", unit: "µs", value: 1e6 * own})
-		if st.helpers != nil {
-			values = append(values, value{name: fmt.Sprintf("%s: CPU per write on up to %d helpers", st.name, st.helperCount), unit: "µs", value: 1e6 * helpers})
-		}
-		values = append(values, value{name: st.name + ": writes that it allows", unit: "/s", value: 1 / seconds, higher: true, goal: ceilingGoal, absolute: true})
+	values := []value{{name: r.name + ": rate at saturation", unit: "/s", value: perSecond, higher: true, failed: rep.Failed()}}
+	for _, c := range found[:min(ceilingsShown, len(found))] {
+		s.note(fmt.Sprintf("%s, %.1f µs a request, from %s of CPU: %s", c.name, 1e6*c.seconds, totalCPU(c.samples), describeSamples(c.samples, 6)))
+		values = append(values, value{name: r.name + ": " + c.name + " allows", unit: "/s", value: 1 / c.seconds, higher: true, goal: ceilingGoal, absolute: true})
 	}
-	return values, err
+	return values, nil
 }

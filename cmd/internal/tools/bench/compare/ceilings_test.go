@@ -2,6 +2,7 @@ package compare
 
 import (
 	"bytes"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/google/pprof/profile"
 )
 
 func TestParseCPUProfile(t *testing.T) {
@@ -35,27 +38,60 @@ func TestParseCPUProfile(t *testing.T) {
 	}
 }
 
+func busyByName(samples ...cpuSample) map[string]time.Duration {
+	busy := map[string]time.Duration{}
+	for _, c := range lowestCeilings([][]cpuSample{samples}, 1, []float64{0}) {
+		busy[c.name] = c.busy
+	}
+	return busy
+}
+
 func TestSamplesCountForOneStage(t *testing.T) {
 	const worker = "braid/raftstore.(*Store).work"
-	stages := attribute([]cpuSample{
-		{[]string{"runtime.memmove", "braid/pd.(*Replica).Work", worker}, time.Second},
-		{[]string{"runtime.memmove", "braid/region.apply", worker}, 6 * time.Second},
-		{[]string{"braid/raftstore.(*Store).runDetached.func1"}, 2 * time.Second},
-		{[]string{worker + "load"}, time.Hour},
-	})
-	if pd, regions := stages[1], stages[2]; pd.total != time.Second || regions.total != 8*time.Second || regions.top(1) != "region.apply 75%" {
-		t.Errorf("%+v", stages)
+	samples := []cpuSample{
+		{stack: []string{"runtime.memmove", "braid/pd.(*Replica).Work", worker}, cpu: time.Second},
+		{stack: []string{"runtime.memmove", "braid/region.apply", worker}, cpu: 6 * time.Second},
+		{stack: []string{"braid/raftstore.(*Store).runDetached.func1"}, cpu: 2 * time.Second},
+		{stack: []string{worker + "load"}, cpu: time.Hour},
+	}
+	if got := busyByName(samples...); !maps.Equal(got, map[string]time.Duration{"PD": time.Second, regionWorker: 8 * time.Second}) {
+		t.Errorf("got %v", got)
+	}
+	if got := describeSamples(samples[1:3], 1); got != "region.apply 75%" {
+		t.Errorf("the worker is described as %q", got)
 	}
 }
 
 func TestAStageWaitsForItsHelpers(t *testing.T) {
-	const streams, parallel = 4, "braid/watchsvc.(*Hub).readParallel"
-	stages := attribute([]cpuSample{
-		{[]string{parallel, "braid/gateway.(*watchStream).send"}, time.Second},
-		{[]string{parallel + ".func1"}, 32 * time.Second},
-	})
-	if got := serialStages[streams].busy(stages[streams]); got != 3*time.Second {
-		t.Errorf("busy for %s, want 3s", got)
+	const parallel = "braid/watchsvc.(*Hub).readParallel"
+	got := busyByName(
+		cpuSample{stack: []string{parallel, "braid/gateway.(*watchStream).send"}, cpu: time.Second},
+		cpuSample{stack: []string{parallel + ".func1"}, cpu: 32 * time.Second},
+	)
+	if got["watch stream"] != 3*time.Second {
+		t.Errorf("busy for %v, want 3s", got)
+	}
+}
+
+func TestMarksTellGoroutinesAndMutexesApart(t *testing.T) {
+	sample := func(mark uint64, seconds time.Duration, stack ...string) cpuSample {
+		s := cpuSample{cpu: seconds * time.Second}
+		s.add(&profile.Location{Address: mark, Line: []profile.Line{{Function: &profile.Function{}}}})
+		for _, name := range stack {
+			s.add(&profile.Location{Address: 1, Line: []profile.Line{{Function: &profile.Function{Name: name}}}})
+		}
+		return s
+	}
+	const stream, publish, start = "braid/gateway.(*watchStream).send", "braid/watchsvc/remote.publish", "sync.(*WaitGroup).Go.func1"
+	got := busyByName(
+		sample(goroutineMark+1, 2, stream), sample(goroutineMark+2, 3, stream),
+		sample(goroutineMark+3, 4, "braid/mvcc.read", publish, "braid/node.start.func2", start), sample(goroutineMark+3, 1, publish, start),
+		sample(goroutineMark+4, 2, publish, start), sample(goroutineMark+5, 9, "runtime.gcBgMarkWorker"),
+		sample(lockMark+8, 1, stream), sample(lockMark+8, 5, "braid/a.lock"), sample(lockMark+16, 4, "braid/a.lock"),
+	)
+	want := map[string]time.Duration{"watch stream": 3 * time.Second, "goroutine remote.publish": 5 * time.Second, "mutex of a.lock": 6 * time.Second}
+	if !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
@@ -63,8 +99,11 @@ func TestAStageWaitsForItsHelpers(t *testing.T) {
 func TestStageFunctionsExist(t *testing.T) {
 	name := regexp.MustCompile(`^braid/(.+)\.\(\*(\w+)\)\.(\w+)$`)
 	for _, st := range serialStages {
-		for _, function := range slices.Concat(st.functions, st.helpers) {
+		for _, function := range slices.Concat(st.functions, st.helpers, scalable) {
 			m := name.FindStringSubmatch(function)
+			if !strings.HasPrefix(function, "braid/") {
+				continue
+			}
 			files, err := filepath.Glob(filepath.Join("../../../../..", m[1], "*.go"))
 			if err != nil || !slices.ContainsFunc(files, func(file string) bool {
 				src, err := os.ReadFile(file)

@@ -44,7 +44,7 @@ func (r *groupRun) plan(systems []System) plan[*side] {
 		p.keepAs = r.Suite
 	}
 	for _, sys := range systems {
-		p.clusters = append(p.clusters, clusterID{sys, r.nodes})
+		p.clusters = append(p.clusters, clusterID{sys, r.nodes + r.extraNodes})
 	}
 	for _, st := range r.stages {
 		phase := 0
@@ -54,7 +54,7 @@ func (r *groupRun) plan(systems []System) plan[*side] {
 		p.phases[phase] = append(p.phases[phase], task[*side]{
 			name: st.name,
 			skip: func(c clusterID, round int) bool {
-				return r.Resume && r.table.rounds(c.nodes, st.name, c.system.Name) > round
+				return r.Resume && r.table.rounds(r.nodes, st.name, c.system.Name) > round
 			},
 			measure: func(ctx context.Context, s *side, round int) error { return r.measure(ctx, st, s, round, p.rounds) },
 		})

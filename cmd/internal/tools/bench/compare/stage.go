@@ -28,6 +28,8 @@ type group struct {
 	life   lifecycle
 	// once limits the group to one round.
 	once bool
+	// extraNodes are started beyond the size under which the results are listed.
+	extraNodes int
 	// delayed gives the clusters the delays of a cloud.
 	delayed bool
 	// space, if not nil, replaces Sizes.Keys as the size of the key space.
