@@ -33,6 +33,7 @@ import (
 	"braid/gateway/internal/denied"
 	"braid/internal/background"
 	"braid/internal/export"
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/router"
 	"braid/watchsvc"
@@ -53,6 +54,8 @@ type KV interface {
 	RegionOf(key []byte) pdpb.RegionID
 	// SearchLeaseKeys finds some of the keys of leases without reading all of them.
 	SearchLeaseKeys(ctx context.Context, q router.LeaseKeySearch) error
+	// LeaseAttachedAt returns a revision that includes the keys which were attached to a lease through this node.
+	LeaseAttachedAt(lease int64) mvcc.Revision
 }
 
 // Cluster is what the gateway needs to know of the node and its cluster. Only Members and MoveLeader may take

@@ -40,19 +40,17 @@ type leaseServer struct {
 	pb.UnsafeLeaseServer
 	s          *Server
 	keepAlives *keepalive.Server
-	// confirmed is the highest revision at which a keep-alive stream has opened.
-	confirmed atomic.Int64
+	permits    *keepalive.Permits
 }
 
 func newLeaseServer(s *Server) *leaseServer {
-	l := &leaseServer{s: s}
-	cfg := keepalive.Config{
-		Renew: l.renew, Go: s.receivers.Go, Region: s.cfg.Leases.Region,
-		// Longer than a healthy renewal takes, and a sixth of the shortest TTL.
-		Overtake: s.cfg.ElectionTimeout / 4,
+	// Longer than a healthy renewal takes, and a sixth of the shortest TTL.
+	patience := s.cfg.ElectionTimeout / 4
+	return &leaseServer{
+		s:          s,
+		keepAlives: keepalive.New(keepalive.Config{Go: s.receivers.Go, Region: s.cfg.Leases.Region, Overtake: patience}),
+		permits:    keepalive.NewPermits(patience, s.receivers.Go),
 	}
-	l.keepAlives = keepalive.New(cfg)
-	return l
 }
 
 func (l *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
@@ -182,13 +180,17 @@ func (l *leaseServer) readConfirmed(ctx context.Context, read func(context.Conte
 
 // LeaseKeepAlive serves a stream until its client ends it, or until a leader is required and missing.
 func (l *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
-	if err := l.confirm(stream.Context()); err != nil {
+	opened, err := l.confirm(stream.Context())
+	if err != nil {
 		return toStatus(err)
+	}
+	renew := func(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+		return l.renew(ctx, opened, id)
 	}
 	leaderless, done := l.s.leaderless.channel(stream.Context(), nil)
 	defer done()
 	ended := make(chan error, 1)
-	l.s.receivers.Go(func() { ended <- l.keepAlives.Serve(stream) })
+	l.s.receivers.Go(func() { ended <- l.keepAlives.Serve(stream, renew) })
 	select {
 	case err := <-ended:
 		return err
@@ -201,29 +203,23 @@ func (l *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 	}
 }
 
-// confirm makes later renewals see the permissions and the attached keys that were acknowledged before the call.
-func (l *leaseServer) confirm(client context.Context) error {
+// confirm returns a revision that includes the attached keys that were acknowledged before the call. The node then
+// knows the permissions of that time too.
+func (l *leaseServer) confirm(client context.Context) (mvcc.Revision, error) {
 	ctx, cancel := context.WithTimeout(client, l.s.cfg.RequestTimeout)
 	defer cancel()
 	rev, err := l.s.cfg.Auth.SyncRevision(ctx)
-	if err != nil {
-		return timeUp(err, ctx, client)
-	}
-	for old := l.confirmed.Load(); old < int64(rev); old = l.confirmed.Load() {
-		l.confirmed.CompareAndSwap(old, int64(rev))
-	}
-	return nil
+	return rev, timeUp(err, ctx, client)
 }
 
-func (l *leaseServer) renew(client context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+// renew serves one request of a stream that opened at a revision.
+func (l *leaseServer) renew(client context.Context, opened mvcc.Revision, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	// Before the renewal: a client that sees the lease end at a revision must not have seen it
 	// renewed at a later one.
 	resp := &pb.LeaseKeepAliveResponse{ID: id, Header: l.s.header.local()}
 	ctx, cancel := context.WithTimeout(client, l.s.cfg.RequestTimeout)
 	defer cancel()
-	writable := func(a asks) error {
-		return a.leasesSince(mvcc.Revision(l.confirmed.Load()), authpb.Permission_WRITE, id)
-	}
+	writable := func(a asks) error { return a.renewal(client, l.permits, opened, id) }
 	// etcd never refuses a renewal for overload. Patroni would demote its primary at once.
 	ttl, err := router.RetryOverload(ctx, func() (int64, error) {
 		if err := l.s.check(ctx, all(asks.known, writable)); err != nil {

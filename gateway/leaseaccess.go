@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -8,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/gateway/auth"
+	"braid/gateway/keepalive"
 	"braid/mvcc"
 	"braid/router"
 )
@@ -52,6 +54,24 @@ func (a asks) attached(keys [][]byte, kind authpb.Permission_Type) error {
 // leasesSince checks the keys of leases as this node knows them, but no older than a revision.
 func (a asks) leasesSince(rev mvcc.Revision, kind authpb.Permission_Type, ids ...int64) error {
 	return a.leases(router.LeaseKeySearch{Leases: ids, Serializable: true, MinRevision: rev}, kind)
+}
+
+// renewal checks the keys of a lease for a stream that opened at a revision. The search can outlast the renewal, so it
+// runs with the stream's context.
+func (a asks) renewal(stream context.Context, permits *keepalive.Permits, opened mvcc.Revision, id int64) error {
+	if a.mayUseAllLeases(authpb.Permission_WRITE) {
+		return nil
+	}
+	claim := keepalive.Claim{User: *a.info, Lease: id, Settings: a.view.Fence()}
+	return permits.Check(a.ctx, claim, max(opened, a.s.cfg.KV.LeaseAttachedAt(id)), func() error {
+		ctx, cancel := context.WithTimeout(stream, a.s.cfg.RequestTimeout)
+		defer cancel()
+		search := asks{s: a.s, ctx: ctx, view: a.view, info: a.info}
+		_, err := router.RetryOverload(ctx, func() (struct{}, error) {
+			return struct{}{}, search.leasesSince(opened, authpb.Permission_WRITE, id)
+		})
+		return err
+	})
 }
 
 // leases completes a search, and checks what it finds.

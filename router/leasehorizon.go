@@ -47,6 +47,11 @@ func (h *searchHorizon) noteWrite(txn *pb.TxnRequest, rev int64) {
 	}
 }
 
+// LeaseAttachedAt returns a revision that includes the keys which this router has attached to a lease.
+func (r *Router) LeaseAttachedAt(lease int64) mvcc.Revision {
+	return mvcc.Revision(r.leaseReads.horizon.slot(lease).attached.rev.Load())
+}
+
 // cut returns one that includes a revision, the keys that the router has attached to some leases, and every known split.
 func (h *searchHorizon) cut(ctx context.Context, r *Router, leases []int64, least mvcc.Revision) (pdpb.Cut, error) {
 	cut, err := h.afterSplits(ctx, r)

@@ -26,6 +26,9 @@ func (s *Store) follow(ctx context.Context) {
 // Latest returns the view of what the node knows.
 func (s *Store) Latest() *View { return s.current() }
 
+// Fence identifies the settings that the view has.
+func (v *View) Fence() pdpb.Fence { return v.fence }
+
 // Replaced returns a channel that is closed once there is a newer view.
 func (v *View) Replaced() <-chan struct{} { return v.replaced }
 

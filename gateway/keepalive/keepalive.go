@@ -27,10 +27,11 @@ const (
 	leasesMax  = 128 << 10
 )
 
+// Renew renews one lease. It returns rpctypes.ErrGRPCTimeout when its time is up. Any other error ends the stream.
+type Renew func(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error)
+
 // Config makes a Server.
 type Config struct {
-	// Renew renews one lease. It returns rpctypes.ErrGRPCTimeout when its time is up. Any other error ends the stream.
-	Renew func(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error)
 	// Region returns the region that keeps a lease's time. It must not block.
 	Region func(id int64) pdpb.RegionID
 	// Overtake is how long a request holds back the responses to later ones.
@@ -106,6 +107,7 @@ type regionQueue struct {
 type session struct {
 	server  *Server
 	stream  Stream
+	renew   Renew
 	ctx     context.Context
 	results chan *renewal
 	ordered []request
@@ -115,11 +117,11 @@ type session struct {
 }
 
 // Serve answers a stream until the client has closed it and got every response, or until an error.
-func (s *Server) Serve(stream Stream) error {
+func (s *Server) Serve(stream Stream, renew Renew) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	c := &session{
-		server: s, stream: stream, ctx: ctx, results: make(chan *renewal),
+		server: s, stream: stream, renew: renew, ctx: ctx, results: make(chan *renewal),
 		leases: map[int64]*renewal{}, regions: map[pdpb.RegionID]*regionQueue{},
 	}
 	ids := make(chan int64)
@@ -218,7 +220,7 @@ func (c *session) start(region pdpb.RegionID) {
 		q.running++
 		r.started, r.renewed = true, c.renewed
 		c.server.cfg.Go(func() {
-			r.resp, r.err = c.server.cfg.Renew(c.ctx, r.id)
+			r.resp, r.err = c.renew(c.ctx, r.id)
 			c.server.release(region)
 			select {
 			case c.results <- r:

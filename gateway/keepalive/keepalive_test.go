@@ -73,21 +73,21 @@ func open(t *testing.T, takes func(id int64) time.Duration) *client {
 	s := New(Config{
 		Overtake: overtake, Go: wg.Go,
 		Region: func(id int64) pdpb.RegionID { return pdpb.RegionID(uint64(id) >> 63) },
-		Renew: func(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
-			resp, d := &pb.LeaseKeepAliveResponse{ID: id, TTL: time.Now().UnixNano()}, takes(id)
-			select {
-			case <-time.After(d):
-			case <-ctx.Done():
-				return nil, ctx.Err()
-			}
-			if d >= timeout {
-				return nil, rpctypes.ErrGRPCTimeout
-			}
-			return resp, nil
-		},
 	})
+	renew := func(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+		resp, d := &pb.LeaseKeepAliveResponse{ID: id, TTL: time.Now().UnixNano()}, takes(id)
+		select {
+		case <-time.After(d):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		if d >= timeout {
+			return nil, rpctypes.ErrGRPCTimeout
+		}
+		return resp, nil
+	}
 	c := &client{ctx: t.Context(), requests: make(chan int64), ended: make(chan error, 1)}
-	wg.Go(func() { c.ended <- s.Serve(c) })
+	wg.Go(func() { c.ended <- s.Serve(c, renew) })
 	return c
 }
 

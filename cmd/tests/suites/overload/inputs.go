@@ -61,7 +61,7 @@ var inputs = []input{
 		load: beside(8, smallPuts, 5000)},
 	{name: "E", about: "a client gets 100 KB beside four that list 35 MB over 10 Mbit/s", load: slowReaders, targets: []measure{bystanderFailures, bystanderDelay}},
 	{name: "join", about: "six small nodes join three that have 3,000 clients", small: true, flags: threeCopies, joining: 6, braidOnly: true,
-		load: join(3000), targets: []measure{growth, unknownOutcomes},
+		load: join(3000), targets: []measure{growth, unknownOutcomes, leasesLost},
 		baseline: &input{name: "join's single group", small: true, flags: []string{"--single-group"}, load: ramp(3000)}},
 }
 
