@@ -67,7 +67,7 @@ func (o options) quotas() (*cpuquota.Quotas, error) {
 func (c *cluster) start(ctx context.Context, in input) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	flags := []string{"--quota-backend-bytes=34359738368"} // nothing compacts
+	flags := []string{"--quota-backend-bytes=34359738368"} // most inputs never compact
 	if c.system.name != etcd {
 		// Braid logs Raft's state changes, from which elections are counted, at the debug level.
 		flags = slices.Concat([]string{"--log-level=" + cmp.Or(in.logLevel, "debug")}, in.flags, c.braidFlags)
@@ -172,6 +172,22 @@ func (c *cluster) dial(n *proc.Node, opts ...grpc.DialOption) (*grpc.ClientConn,
 	defer c.mu.Unlock()
 	c.conns = append(c.conns, conn)
 	return conn, nil
+}
+
+// asRoot calls one node with root's credentials.
+func (c *cluster) asRoot(n *proc.Node, call func(*grpc.ClientConn) error) error {
+	conn, err := dial(c.root, n.Endpoint())
+	if err != nil {
+		return err
+	}
+	return errors.Join(call(conn), conn.Close())
+}
+
+func (c *cluster) compactAt(ctx context.Context, revision int64, physical bool) error {
+	return c.asRoot(c.nodes[0], func(conn *grpc.ClientConn) error {
+		_, err := pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: revision, Physical: physical})
+		return err
+	})
 }
 
 // newClient returns a clientv3 of some nodes, which the caller closes.

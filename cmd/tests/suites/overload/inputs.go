@@ -60,6 +60,8 @@ var inputs = []input{
 	{name: "D-watchers", about: "a bystander beside 5,000 watchers of what 8 clients put", targets: fairness,
 		load: beside(8, smallPuts, 5000)},
 	{name: "E", about: "a client gets 100 KB beside four that list 35 MB over 10 Mbit/s", load: slowReaders, targets: []measure{bystanderFailures, bystanderDelay}},
+	{name: "sustained", about: "three small nodes; 300 clients overwrite 20 MB, beside compactions", small: true,
+		load: longer(8, sustained(300, Traffic{Keys: 5000, ValueBytes: 4000})), targets: []measure{otherErrors, unknownOutcomes}},
 	{name: "join", about: "six small nodes join three that have 3,000 clients", small: true, flags: threeCopies, joining: 6, braidOnly: true,
 		load: join(3000), targets: []measure{growth, unknownOutcomes, leasesLost},
 		baseline: &input{name: "join's single group", small: true, flags: []string{"--single-group"}, load: ramp(3000)}},

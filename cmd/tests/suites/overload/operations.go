@@ -69,15 +69,6 @@ func command(args ...string) func(*life, context.Context) error {
 	}
 }
 
-// asRoot calls one node with root's credentials.
-func (l *life) asRoot(n *proc.Node, call func(*grpc.ClientConn) error) error {
-	conn, err := dial(l.root, n.Endpoint())
-	if err != nil {
-		return err
-	}
-	return errors.Join(call(conn), conn.Close())
-}
-
 func (l *life) backup(ctx context.Context) error {
 	dir := filepath.Join(l.dir, "backup")
 	_, err := l.braid(ctx, "backup", dir)
@@ -158,10 +149,7 @@ func (l *life) compactHistory(ctx context.Context, physical bool) (revision int6
 		return 0, err
 	}
 	revision = current.Header.Revision
-	return revision, l.asRoot(l.nodes[0], func(conn *grpc.ClientConn) error {
-		_, err := pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: revision, Physical: physical})
-		return err
-	})
+	return revision, l.compactAt(ctx, revision, physical)
 }
 
 // compact does not wait in its request, as an API server does not. Both systems log the end of the work.

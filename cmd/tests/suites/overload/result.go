@@ -11,6 +11,8 @@ type result struct {
 	Join     *joinReport `json:"join,omitempty"`
 	Flood    Failures    `json:"flood"`
 	Recovery *float64    `json:"recovery,omitempty"`
+	// PeakDatabase is the largest size that a member's status has reported.
+	PeakDatabase int64 `json:"peak_database_bytes,omitempty"`
 
 	Idle               map[string]summary `json:"bystander_idle,omitempty"` // by kind of request
 	Bystander          map[string]summary `json:"bystander,omitempty"`

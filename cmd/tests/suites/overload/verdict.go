@@ -19,6 +19,7 @@ const (
 	otherErrors       measure = "other errors"
 	unknownOutcomes   measure = "unknown outcomes"
 	memory            measure = "peak RSS"
+	databaseSize      measure = "largest database"
 	unplanned         measure = "unplanned elections"
 	leasesLost        measure = "leases lost"
 	wrongProbes       measure = "failed probes"
@@ -79,6 +80,10 @@ func (r *result) readings(other *result) (all []reading) {
 		add(shown, "new nodes ready after", "", false, "%.0f s %s", j.Ready, strings.Join(strings.Fields(j.Stopped), " "))
 		add(growth, "", fmt.Sprintf("%g× within %d s", growthMin, growthSecondsMax), base > 0 && reached > 0 && reached <= growthSecondsMax,
 			"%.2f× (%.0f/s) at the end; %g× %s", last/base, last, growthMin, text)
+	}
+
+	if r.PeakDatabase > 0 {
+		add(databaseSize, "", "", false, "%d MiB", r.PeakDatabase>>20)
 	}
 
 	others := maps.Clone(r.Flood.Errors)
