@@ -28,7 +28,7 @@ const (
 	Routine Urgency = iota
 	// Planned work gets the whole share.
 	Planned
-	// Repair restores the copies that a failure has cost, and gets a multiple of the share.
+	// Repair restores the copies that a failure has cost, and gets all that the clients leave.
 	Repair
 	// Urgent work restores a quorum, frees a full disk or prevents a write stall.
 	Urgent

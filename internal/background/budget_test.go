@@ -120,7 +120,7 @@ func TestJobsShareOneBudget(t *testing.T) {
 	}
 	checkCores(t, "one job", 1/finish(1, Routine).Seconds(), saturatedFactor*floor)
 	checkCores(t, "four jobs", 4/finish(4, Routine).Seconds(), saturatedFactor*floor)
-	checkCores(t, "four jobs during a repair", 4/finish(4, Repair).Seconds(), repairFactor*floor)
+	checkCores(t, "four jobs during a repair", 4/finish(4, Repair).Seconds(), repairFloor)
 }
 
 func TestStepsPauseByTheirSize(t *testing.T) {

@@ -24,8 +24,8 @@ const (
 	saturated, saturatedFactor = 0.9, 2
 	// diskFloor is the cores that work keeps on a slow disk. They copy about 8 MiB a second.
 	diskFloor = 1.0 / 20
-	// repairFactor times the floor is half of the CPUs, which is about what an unpaced copy gets beside clients.
-	repairFactor = 2.5
+	// repairFloor is about the part of a saturated node's CPUs that an unpaced copy gets.
+	repairFloor = 1.0 / 2
 	// forgetAfter is the time without work after which the share returns to the floor.
 	forgetAfter = 5 * time.Second
 )
@@ -98,8 +98,8 @@ func newShare(cpus float64, cpuUsed time.Duration) share {
 }
 
 // charge pays for a slice of work that has just ended, and returns how long its job must wait. The slice costs its time
-// at the share. Down to the floor it costs more, so that all of the process's CPU time, cpuUsed, stays below busy. That
-// also covers what a slice causes elsewhere, such as Go GC, and answers a burst of requests within one slice.
+// at the share. Down to the floor it costs more, so that all of the process's CPU time, cpuUsed, stays below its limit.
+// That also covers what a slice causes elsewhere, such as Go GC, and answers a burst of requests within one slice.
 func (s *share) charge(now, worked, cpuUsed time.Duration, u Urgency) time.Duration {
 	if u != Routine {
 		if now-s.workedAt >= forgetAfter {
@@ -110,16 +110,11 @@ func (s *share) charge(now, worked, cpuUsed time.Duration, u Urgency) time.Durat
 	if s.utilization > saturated { // throttling and other goroutines then make nearly every slice seem long
 		worked = min(worked, slice)
 	}
-	factor := 1.0
-	if u == Repair {
-		factor = repairFactor
-	} else if s.utilization > saturated {
-		factor = saturatedFactor
-	}
-	atShare, atFloor := at(worked, factor*s.cores), at(worked, factor*min(s.cores, floor*s.cpus))
+	most, least, process := s.limits(u)
+	atShare, atFloor := at(worked, most), at(worked, least)
 	s.cpuPaid = max(s.cpuPaid, cpuUsed-time.Duration(s.cpus*float64(sampleEvery)))
-	cost := min(max(at(cpuUsed-s.cpuPaid, busy*s.cpus), atShare), atFloor)
-	s.cpuPaid = min(s.cpuPaid+time.Duration(busy*s.cpus*float64(cost)), cpuUsed)
+	cost := min(max(at(cpuUsed-s.cpuPaid, process), atShare), atFloor)
+	s.cpuPaid = min(s.cpuPaid+time.Duration(process*float64(cost)), cpuUsed)
 
 	if now-s.paid > sampleEvery { // a shorter delay, as by a late wake-up, does not cost the work its share
 		s.paid = now - worked
@@ -135,6 +130,19 @@ func (s *share) charge(now, worked, cpuUsed time.Duration, u Urgency) time.Durat
 		s.seen.limited = true
 	}
 	return wait
+}
+
+// limits returns the cores that work gets at most and at least, and those that the whole process should stay below. A
+// repair ignores the share, because its duration matters more than the clients' latency.
+func (s *share) limits(u Urgency) (most, least, process float64) {
+	most, least = s.cores, min(s.cores, floor*s.cpus)
+	switch {
+	case u == Repair:
+		return s.cpus, repairFloor * s.cpus, saturated * s.cpus
+	case s.utilization > saturated:
+		return saturatedFactor * most, saturatedFactor * least, busy * s.cpus
+	}
+	return most, least, busy * s.cpus
 }
 
 // at returns the time in which so many cores do some work.

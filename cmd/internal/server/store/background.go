@@ -47,6 +47,10 @@ func (s *Store) urgency() (u background.Urgency) {
 		return background.Urgent
 	}
 	regions := c.Oracle.Regions()
+	beforeLoss := votersBeforeLoss(c.Peers.Table(), c.Oracle.Directory().RegionReplicas())
+	if slices.ContainsFunc(regions, func(r pdpb.Descriptor) bool { return isRepairing(&r, c.Peers.Self, beforeLoss, c.Network.Standing) }) {
+		u = background.Repair
+	}
 	if c.Host.Discarding() && slices.ContainsFunc(regions, s.lacksReplica) { // it may be waiting for the span (X3)
 		u = background.Repair
 	}
@@ -55,7 +59,7 @@ func (s *Store) urgency() (u background.Urgency) {
 			return background.Urgent
 		}
 		if i := slices.IndexFunc(regions, func(r pdpb.Descriptor) bool { return r.ID == snapshot.Group }); i >= 0 {
-			u = max(u, copyUrgency(&regions[i], snapshot.To, votersBeforeLoss(c.Peers.Table(), c.Oracle.Directory().RegionReplicas()), c.Network.Standing))
+			u = max(u, copyUrgency(&regions[i], snapshot.To, beforeLoss, c.Network.Standing))
 		}
 	}
 	return u
@@ -77,6 +81,15 @@ func votersBeforeLoss(table *pdpb.Cluster, replicas int) int {
 		return 0
 	}
 	return min(replicas, membership.VotingMembers(table))
+}
+
+// isRepairing reports whether a store has a replica of a region whose learner makes up for a lost voter. Such a repair goes
+// on after its copy, since the replicas are compared before the promotion.
+func isRepairing(region *pdpb.Descriptor, store raftid.StoreID, votersBeforeLoss int, standingOf func(raftid.StoreID) standing.Standing) bool {
+	_, placed := region.PeerOn(store)
+	return placed && slices.ContainsFunc(region.Peers, func(p pdpb.Peer) bool {
+		return p.Role == pdpb.Learner && copyUrgency(region, p.Replica, votersBeforeLoss, standingOf) >= background.Repair
+	})
 }
 
 // copyUrgency lets the sender and the receiver of a copy come to the same result, each from what it knows.

@@ -34,8 +34,18 @@ func TestCopyUrgency(t *testing.T) {
 		for i := 1; i <= c.voters; i++ {
 			region.Peers = append(region.Peers, pdpb.Peer{Store: raftid.StoreID(i), Replica: raftid.ReplicaID(i), Role: pdpb.Voter})
 		}
-		if got := copyUrgency(region, c.to, c.beforeLoss, func(s raftid.StoreID) standing.Standing { return c.standings[s] }); got != c.want {
+		standingOf := func(s raftid.StoreID) standing.Standing { return c.standings[s] }
+		if got := copyUrgency(region, c.to, c.beforeLoss, standingOf); got != c.want {
 			t.Errorf("%s has the urgency %d, want %d", c.name, got, c.want)
+		}
+		if c.to != learner {
+			continue
+		}
+		repair := c.want == background.Repair
+		for store, want := range map[raftid.StoreID]bool{1: repair, learner: repair, 8: false} {
+			if got := isRepairing(region, store, c.beforeLoss, standingOf); got != want {
+				t.Errorf("after the copy of %s, store %d is repairing: %t, want %t", c.name, store, got, want)
+			}
 		}
 	}
 }
