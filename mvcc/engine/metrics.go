@@ -16,6 +16,8 @@ func (e *Engine) count(t totals) {
 	e.live.Add(t.keys)
 	if t.bytes < 0 {
 		e.Reclaimer.removed.Add(-t.bytes)
+	} else {
+		e.backlog.written.Add(t.bytes)
 	}
 }
 

@@ -29,11 +29,18 @@ type backlog struct {
 
 	sublevels   atomic.Int32
 	stalling    atomic.Bool  // memtables or flushable ingests are piling up
-	overdueAt   atomic.Int64 // Unix nanoseconds, for the running Reclaim; zero for none
+	written     atomic.Int64 // logical bytes, since the start
+	reclaim     atomic.Pointer[runningReclaim]
 	duringFlush atomic.Int64 // bytes committed since the last flush began
 	fullFlush   atomic.Bool  // the last flush had at least half of a memtable
 	// lateFlush is set if the last flush ended with half of the next memtable written.
 	lateFlush atomic.Bool
+}
+
+// runningReclaim says when a Reclaim stops being routine.
+type runningReclaim struct {
+	overdueAt time.Time
+	outrunAt  int64 // of backlog.written
 }
 
 // waiters counts who waits for one kind of job.
@@ -53,30 +60,43 @@ func (b *backlog) flushBegan() { b.fullFlush.Store(b.duringFlush.Swap(0) >= b.me
 
 func (b *backlog) flushEnded() { b.lateFlush.Store(b.duringFlush.Load() >= b.memTableBytes/2) }
 
-// beginReclaim limits the time for which a Reclaim is routine. It might never end while garbage keeps arriving.
-func (b *backlog) beginReclaim() (done func()) {
-	b.overdueAt.Store(time.Now().Add(reclaimRoutineMax).UnixNano())
-	return func() { b.overdueAt.Store(0) }
+// beginReclaim takes the bytes of garbage that would be worth another Reclaim.
+func (b *backlog) beginReclaim(worthBytes int64) (done func()) {
+	b.reclaim.Store(&runningReclaim{overdueAt: time.Now().Add(reclaimRoutineMax), outrunAt: b.written.Load() + worthBytes})
+	return func() { b.reclaim.Store(nil) }
+}
+
+// reclaimUrgency applies to flushes and LSM compactions, since a Reclaim waits for both. If the writes since its start
+// can make the garbage for another one, it has fallen behind, and the files would grow.
+func (b *backlog) reclaimUrgency() background.Urgency {
+	switch r := b.reclaim.Load(); {
+	case r == nil:
+	case b.written.Load() >= r.outrunAt:
+		return background.Urgent
+	case time.Now().After(r.overdueAt):
+		return background.Planned
+	}
+	return background.Routine
 }
 
 func (b *backlog) flushUrgency() background.Urgency {
 	if b.lateFlush.Load() || b.stalling.Load() || b.duringFlush.Load() >= b.memTableBytes/4 || b.pressing() {
 		return background.Urgent
 	}
-	return b.flushes.urgency()
+	return max(b.flushes.urgency(), b.reclaimUrgency())
 }
 
 // compactionUrgency lets level 0 grow deeper if moves fill it. Each adds small tables that overlap the whole revision
 // index, so one LSM compaction for several moves costs about as much as one for each.
 func (b *backlog) compactionUrgency() background.Urgency {
-	sublevels, overdueAt := b.sublevels.Load(), b.overdueAt.Load()
+	sublevels, awaited := b.sublevels.Load(), max(b.compactions.urgency(), b.reclaimUrgency())
 	switch {
 	case sublevels >= l0SublevelsUrgent, sublevels >= l0SublevelsBacklog && (b.fullFlush.Load() || b.lateFlush.Load()), b.pressing():
 		return background.Urgent
-	case sublevels >= l0SublevelsBacklog, overdueAt != 0 && time.Now().UnixNano() >= overdueAt:
-		return max(background.Planned, b.compactions.urgency())
+	case sublevels >= l0SublevelsBacklog:
+		return max(background.Planned, awaited)
 	}
-	return b.compactions.urgency()
+	return awaited
 }
 
 // await counts a waiter until done is called.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -19,11 +20,23 @@ func TestUrgencyOfFlushesAndCompactions(t *testing.T) {
 		flushes, compactions background.Urgency
 	}{
 		{"with slack", func(*backlog) {}, routine, routine},
-		{"in a Reclaim", func(b *backlog) { b.beginReclaim() }, routine, routine},
+		{"in a Reclaim", func(b *backlog) {
+			b.written.Add(5000)
+			b.beginReclaim(100)
+			b.written.Add(99)
+		}, routine, routine},
+		{"in a Reclaim that writes outrun", func(b *backlog) {
+			b.beginReclaim(100)
+			b.written.Add(100)
+		}, urgent, urgent},
+		{"after that", func(b *backlog) {
+			defer b.beginReclaim(100)()
+			b.written.Add(100)
+		}, routine, routine},
 		{"in a long Reclaim", func(b *backlog) {
-			b.beginReclaim()
-			b.overdueAt.Add(-int64(reclaimRoutineMax))
-		}, routine, planned},
+			b.beginReclaim(100)
+			b.reclaim.Load().overdueAt = time.Now().Add(-time.Second)
+		}, planned, planned},
 		{"in a stall or on a short disk", func(b *backlog) { b.pressing = func() bool { return true } }, urgent, urgent},
 		{"when a move waits for a flush", func(b *backlog) { b.flushes.planned.Add(1) }, planned, routine},
 		{"when a merge waits for a flush", func(b *backlog) { b.flushes.urgent.Add(1) }, urgent, routine},

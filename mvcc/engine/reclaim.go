@@ -94,7 +94,7 @@ func (r *Reclaimer) reclaim(ctx context.Context, all bool) (err error) {
 
 // beginRewrites returns a context that ends if LSM compactions find no room. The caller holds r.running.
 func (r *Reclaimer) beginRewrites(ctx context.Context) (_ context.Context, end func()) {
-	endReclaim := r.engine.backlog.beginReclaim()
+	endReclaim := r.engine.backlog.beginReclaim(max(garbageBytesMin, r.engine.LogicalBytes()/reclaimRatio))
 	ctx, cancel := context.WithCancelCause(ctx)
 	r.refusals.Store(0)
 	r.cancel.Store(&cancel)
