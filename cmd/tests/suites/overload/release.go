@@ -11,7 +11,7 @@ import (
 // releaseMin is the part of a release's figure that Braid must reach. It allows half the loss that goodputMin does.
 const releaseMin = 0.9
 
-// databaseMax allows for the sizes being samples of a sawtooth.
+// databaseMax allows for noise, and for a higher rate, which leaves more history.
 const databaseMax = 1.2
 
 func (s system) isRelease() bool { return s.name != braid && s.name != etcd }
@@ -60,9 +60,9 @@ func compareWithRelease(in input, braid []*result, name string, released []*resu
 	if braid[0].FloodAlone > 0 {
 		rate(string(floodKept), "%.1f/s", func(r *result) float64 { return r.FloodBeside })
 	}
-	if braid[0].PeakDatabase > 0 {
+	if braid[0].DatabaseBytes != nil {
 		add(string(databaseSize), "%.0f MiB", fmt.Sprintf("≤ %g times the release's", databaseMax),
-			func(r *result) float64 { return float64(r.PeakDatabase >> 20) }, func(own, other float64) bool { return own <= databaseMax*other })
+			(*result).databaseMiB, func(own, other float64) bool { return own <= databaseMax*other })
 	}
 	count(unknownOutcomes, func(r *result) int { return sum(r.Flood.Unknown) })
 	count(unplanned, func(r *result) int { return r.Elections })

@@ -11,8 +11,8 @@ type result struct {
 	Join     *joinReport `json:"join,omitempty"`
 	Flood    Failures    `json:"flood"`
 	Recovery *float64    `json:"recovery,omitempty"`
-	// PeakDatabase is the largest size that a member's status has reported.
-	PeakDatabase int64 `json:"peak_database_bytes,omitempty"`
+	// DatabaseBytes are the sizes that the members have reported, at intervals.
+	DatabaseBytes []int64 `json:"database_bytes,omitempty"`
 
 	Idle               map[string]summary `json:"bystander_idle,omitempty"` // by kind of request
 	Bystander          map[string]summary `json:"bystander,omitempty"`
@@ -41,6 +41,14 @@ func (r *result) peak() (rate float64) {
 		rate = max(rate, s.PerSecond)
 	}
 	return rate
+}
+
+// databaseMiB is a mean, because the sizes are samples of a sawtooth.
+func (r *result) databaseMiB() (mean float64) {
+	for _, bytes := range r.DatabaseBytes {
+		mean += float64(bytes) / (1 << 20) / float64(len(r.DatabaseBytes))
+	}
+	return mean
 }
 
 // stalled reports whether the cluster served nothing during a step, or did not return to normal after the load.

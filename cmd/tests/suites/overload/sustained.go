@@ -32,7 +32,7 @@ func (c *cluster) keepCompacting(ctx context.Context, r *result) error {
 		for _, n := range c.nodes {
 			errs = errors.Join(errs, c.asRoot(n, func(conn *grpc.ClientConn) error {
 				status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
-				revision, r.PeakDatabase = status.GetHeader().GetRevision(), max(r.PeakDatabase, status.GetDbSize())
+				revision, r.DatabaseBytes = status.GetHeader().GetRevision(), append(r.DatabaseBytes, status.GetDbSize())
 				return err
 			}))
 		}

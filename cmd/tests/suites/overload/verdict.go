@@ -19,7 +19,7 @@ const (
 	otherErrors       measure = "other errors"
 	unknownOutcomes   measure = "unknown outcomes"
 	memory            measure = "peak RSS"
-	databaseSize      measure = "largest database"
+	databaseSize      measure = "size of the database"
 	unplanned         measure = "unplanned elections"
 	leasesLost        measure = "leases lost"
 	wrongProbes       measure = "failed probes"
@@ -82,8 +82,8 @@ func (r *result) readings(other *result) (all []reading) {
 			"%.2f× (%.0f/s) at the end; %g× %s", last/base, last, growthMin, text)
 	}
 
-	if r.PeakDatabase > 0 {
-		add(databaseSize, "", "", false, "%d MiB", r.PeakDatabase>>20)
+	if r.DatabaseBytes != nil {
+		add(databaseSize, "", "", false, "%.0f MiB, and at most %d", r.databaseMiB(), slices.Max(r.DatabaseBytes)>>20)
 	}
 
 	others := maps.Clone(r.Flood.Errors)
