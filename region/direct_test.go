@@ -71,6 +71,51 @@ func TestPreparesShareAnEntry(t *testing.T) {
 	}
 }
 
+func TestWhenPreparesWaitForACommit(t *testing.T) {
+	const passing = 2
+	lockCold := func(now bool) func(*host) {
+		return func(h *host) {
+			h.r.Lock(&Lock{Attempt: 100, Age: 100, Now: now, Heads: true, Reply: func(regionpb.LockGrant, error) {},
+				Spans: []regionpb.LockSpan{{Span: mvcc.Key([]byte("cold"))}}})
+		}
+	}
+	lockMany := func(n int) func(*host) {
+		return func(h *host) {
+			for i := range pdpb.AttemptID(n) {
+				h.r.Lock(&Lock{Attempt: 100 + i, Age: 100 + i, Reply: func(regionpb.LockGrant, error) {},
+					Spans: []regionpb.LockSpan{{Span: mvcc.Key([]byte("shared"))}}})
+			}
+		}
+	}
+	for name, tc := range map[string]struct {
+		others  func(*host)
+		entries uint64
+	}{
+		"few locks":                        {lockMany(1), passing + 1},
+		"many locks":                       {lockMany(crowdedLocks * passing), 1},
+		"a waiter that waits for no lock":  {lockCold(true), passing + 1},
+		"a waiter that may wait for locks": {lockCold(false), 5},
+	} {
+		h := newHost(1, testDesc, func(c *Config) {
+			c.Limits = Limits{PipelineCommandsMin: 8, PipelinePreparesMax: passing}
+			c.ReadAhead = func(a *ReadAhead) {
+				if a.find([]byte("cold")) == nil {
+					a.Finish()
+				}
+			}
+		})
+		h.lead(6)
+		h.commit(11)
+		tc.others(h)
+		for i := range pdpb.AttemptID(5) {
+			must(h.prepareDirect(i+1, regionpb.DirectPart{Puts: []*pb.PutRequest{{Key: fmt.Appendf(nil, "b%d", i)}}}))
+		}
+		if got := h.r.Stats().Proposed; got != tc.entries {
+			t.Errorf("%s: five prepares made %d entries before a commit, want %d", name, got, tc.entries)
+		}
+	}
+}
+
 func TestSharedLeaseLockPassesPendingPuts(t *testing.T) {
 	desc := testDesc
 	desc.Span = mvcc.Span{} // holds the lease's record

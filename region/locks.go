@@ -82,6 +82,12 @@ func (l *lock) conflicts(spans []regionpb.LockSpan) bool {
 func (t *lockTable) empty() bool { return len(t.held)+len(t.waiting) == 0 }
 func (t *lockTable) len() int    { return len(t.held) + len(t.waiting) }
 
+// contended reports whether an attempt may be waiting for a holder. One that would be refused instead waits only for
+// earlier writes, or for the read of its cold keys.
+func (t *lockTable) contended() bool {
+	return slices.ContainsFunc(t.waiting, func(l *lock) bool { return !l.now })
+}
+
 func (t *lockTable) find(attempt pdpb.AttemptID) *lock {
 	for _, l := range t.held {
 		if l.attempt == attempt {

@@ -68,11 +68,15 @@ func (ld *leader) gathering() bool {
 	return size < ld.lim.EntryBytesMax
 }
 
-// gatheringPrepares is gathering for prepares. They hold locks, so they do not wait while another attempt does.
-// They wait only for a commit: waiting for the order would spread a transaction's prepares over several cuts, and
-// every position written meanwhile repeats their effects.
+// crowdedLocks times PipelinePreparesMax holders of locks are a load under which most prepares wait anyway. Letting the
+// others pass would make half as many entries again.
+const crowdedLocks = 4
+
+// gatheringPrepares is gathering for prepares. They hold locks, so they do not wait while another attempt may wait for
+// them. They wait only for a commit: waiting for the order would spread a transaction's prepares over several cuts,
+// and every position written meanwhile repeats their effects.
 func (ld *leader) gatheringPrepares(list []*Prepare) bool {
-	if len(list) >= ld.lim.PipelineCommandsMin || len(ld.locks.waiting) > 0 {
+	if len(list) >= ld.lim.PipelineCommandsMin || ld.locks.contended() {
 		return false
 	}
 	inflight, size := 0, 0
@@ -81,7 +85,8 @@ func (ld *leader) gatheringPrepares(list []*Prepare) bool {
 			inflight += len(p.prepares)
 		}
 	}
-	if inflight <= ld.lim.PipelinePreparesMax {
+	crowded := len(ld.locks.held) >= crowdedLocks*ld.lim.PipelinePreparesMax
+	if inflight == 0 || inflight <= ld.lim.PipelinePreparesMax && !crowded {
 		return false
 	}
 	for _, p := range list {
