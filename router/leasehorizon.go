@@ -3,8 +3,10 @@ package router
 import (
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/mvcc"
@@ -14,10 +16,17 @@ import (
 // horizonSlots bounds the memory. Leases that share a slot wait for each other's keys.
 const horizonSlots = 1024
 
+// followedLeasesMax bounds the leases that LeaseAttachedAt tells from the others in their slot.
+const followedLeasesMax = 64 << 10
+
 // searchHorizon finds the oldest cut that a serializable search of lease keys must cover. It is safe for concurrent use.
 type searchHorizon struct {
 	splits atomic.Pointer[splitPoint]
 	slots  [horizonSlots]horizonSlot
+
+	mu sync.Mutex
+	// followed has the revision of the last attached key by lease. It is nil until LeaseAttachedAt is called.
+	followed *simplelru.LRU[int64, int64]
 }
 
 // splitPoint is a read point that was taken after the directory had a version, with these regions.
@@ -42,14 +51,41 @@ func (h *searchHorizon) slot(lease int64) *horizonSlot {
 func (h *searchHorizon) noteWrite(txn *pb.TxnRequest, rev int64) {
 	for op := range allOps(txn) {
 		if lease := op.GetRequestPut().GetLease(); lease != 0 {
-			h.slot(lease).attached.raise(rev)
+			h.noteAttached(lease, rev)
 		}
 	}
 }
 
-// LeaseAttachedAt returns a revision that includes the keys which this router has attached to a lease.
+func (h *searchHorizon) noteAttached(lease, rev int64) {
+	h.slot(lease).attached.raise(rev)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.followed == nil {
+		return
+	}
+	if last, ok := h.followed.Peek(lease); ok {
+		h.followed.Add(lease, max(last, rev))
+	}
+}
+
+// LeaseAttachedAt returns a revision that includes the keys which this router has attached to a lease. After the first
+// call for a lease, the keys of other leases do not raise it.
 func (r *Router) LeaseAttachedAt(lease int64) mvcc.Revision {
-	return mvcc.Revision(r.leaseReads.horizon.slot(lease).attached.rev.Load())
+	return r.leaseReads.horizon.attachedAt(lease)
+}
+
+func (h *searchHorizon) attachedAt(lease int64) mvcc.Revision {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.followed == nil {
+		h.followed, _ = simplelru.NewLRU[int64, int64](followedLeasesMax, nil) // fails only for a size below one
+	}
+	rev, ok := h.followed.Get(lease)
+	if !ok {
+		rev = h.slot(lease).attached.rev.Load()
+		h.followed.Add(lease, rev)
+	}
+	return mvcc.Revision(rev)
 }
 
 // cut returns one that includes a revision, the keys that the router has attached to some leases, and every known split.

@@ -74,3 +74,25 @@ func TestSearchHorizonAdvancesOnlyForItsLease(t *testing.T) {
 		}
 	}
 }
+
+func TestAttachedAtIgnoresOtherLeases(t *testing.T) {
+	const lease = 1
+	var h searchHorizon
+	check := func(when string, want mvcc.Revision) {
+		t.Helper()
+		if got := h.attachedAt(lease); got != want {
+			t.Errorf("%s: revision %d, want %d", when, got, want)
+		}
+	}
+	h.noteAttached(lease, 5)
+	check("at first", 5)
+	neighbour := int64(lease + 1)
+	for h.slot(neighbour) != h.slot(lease) {
+		neighbour++
+	}
+	h.noteAttached(neighbour, 6)
+	check("after a key of another lease in its slot", 5)
+	h.noteAttached(lease, 8)
+	h.noteAttached(lease, 7)
+	check("after its own keys, in any order", 8)
+}

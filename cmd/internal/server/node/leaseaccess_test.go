@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"slices"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/gateway"
@@ -80,8 +82,9 @@ func (c forwardingCluster) Leader(d *pdpb.Descriptor) (raftid.StoreID, bool) {
 	return leader, false
 }
 
-// meteredGateway serves a second gateway on a node, so that the node's background work is not counted.
-func meteredGateway(t *testing.T, n *Node) (m *workMeter, addr string) {
+// meteredGateway serves a second gateway on a node, so that the node's background work is not counted. A renewal
+// waits for a quarter of election for its reads.
+func meteredGateway(t *testing.T, n *Node, election time.Duration) (m *workMeter, addr string) {
 	m = &workMeter{Oracle: n.oracle, Client: n.store.Client}
 	r := router.New(m, m, router.Options{RequestTimeout: patience})
 	leases := leasesvc.NewService(leasesvc.Config{Store: r, Cluster: forwardingCluster{leaseCluster{n.store, n.host, n.net, n.oracle}}})
@@ -92,7 +95,7 @@ func meteredGateway(t *testing.T, n *Node) (m *workMeter, addr string) {
 		Disk: n.store.Disk, Health: view, Guard: n.standby, Limiter: n.limits,
 		AwaitCollected: n.store.GC.AwaitCurrent, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
 	}
-	server := mustDo[*gateway.Server](t)(gateway.New(gateway.Config{Services: services, RequestTimeout: patience}))
+	server := mustDo[*gateway.Server](t)(gateway.New(gateway.Config{Services: services, RequestTimeout: patience, ElectionTimeout: election}))
 	listener := mustDo[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener, gateway.Port{}) }()
@@ -217,7 +220,7 @@ func TestWorkOfNonRootCalls(t *testing.T) {
 	for _, hasReplica := range []bool{true, false} {
 		at := slices.IndexFunc(c.nodes, func(n *testNode) bool { return (replicaOf(n.n.host, "u/") != nil) == hasReplica })
 		var addr string
-		meter, addr = meteredGateway(t, c.nodes[at].n)
+		meter, addr = meteredGateway(t, c.nodes[at].n, patience)
 		clients := map[string]*clientv3.Client{}
 		for _, user := range []string{"root", "u"} {
 			clients[user] = mustDo[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{addr}, Username: user, Password: "pw"}))
@@ -234,5 +237,52 @@ func TestWorkOfNonRootCalls(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// TestRenewalsPassSlowReads blocks the reads of a lease's keys, as replicas do that lag by seconds.
+func TestRenewalsPassSlowReads(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, splitAt("t"))
+	c.start(c.nodes...)
+	ctx := within(t)
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.enableAuth(ctx)
+	meter, addr := meteredGateway(t, c.nodes[0].n, 4*time.Millisecond)
+	connect := func(user string) *clientv3.Client {
+		client := mustDo[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{addr}, Username: user, Password: "pw"}))
+		t.Cleanup(func() { client.Close() })
+		return client
+	}
+	root := connect("root")
+	must(second(root.RoleAdd(ctx, "u")))
+	must(second(root.RoleGrantPermission(ctx, "u", "u/", "u0", clientv3.PermissionType(clientv3.PermReadWrite))))
+	must(second(root.UserGrantRole(ctx, "u", "u")))
+	lease := mustDo[*clientv3.LeaseGrantResponse](t)(c.nodes[0].clientOf("root").Grant(ctx, 290)).ID
+	must(second(root.Put(ctx, "u/key", "", clientv3.WithLease(lease))))
+	stream := mustDo[pb.Lease_LeaseKeepAliveClient](t)(pb.NewLeaseClient(connect("u").ActiveConnection()).LeaseKeepAlive(ctx))
+	renew := func() error {
+		must(stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease)}))
+		resp, err := stream.Recv()
+		if err == nil && resp.TTL == 0 {
+			t.Fatal("the lease has expired")
+		}
+		return err
+	}
+
+	must(renew())
+	meter.awaited.Store(math.MaxInt32)
+	must(renew())
+	must(renew())
+
+	meter.awaited.Store(0)
+	must(second(root.Put(ctx, "secret", "", clientv3.WithLease(lease))))
+	if err := renew(); !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
+		t.Errorf("after a forbidden key was attached through the same gateway, a renewal returned %v", err)
 	}
 }
