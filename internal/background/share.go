@@ -133,10 +133,12 @@ func (s *share) charge(now, worked, cpuUsed time.Duration, u Urgency) time.Durat
 }
 
 // limits returns the cores that work gets at most and at least, and those that the whole process should stay below. A
-// repair ignores the share, because its duration matters more than the clients' latency.
+// repair yields only to a slow disk, because its duration matters more than the clients' latency.
 func (s *share) limits(u Urgency) (most, least, process float64) {
 	most, least = s.cores, min(s.cores, floor*s.cpus)
 	switch {
+	case u == Repair && s.cause == Disk:
+		return repairFloor / floor * most, repairFloor / floor * least, saturated * s.cpus
 	case u == Repair:
 		return s.cpus, repairFloor * s.cpus, saturated * s.cpus
 	case s.utilization > saturated:

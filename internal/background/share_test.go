@@ -74,7 +74,7 @@ func TestShareSettles(t *testing.T) {
 		{"a noisy neighbour", 1, 0.1, Planned, 2500 * time.Microsecond, 0, 0.2, Delay},
 		{"timers that are a little late", 1, 0.1, Planned, time.Millisecond, 0, 0.5, CPU},
 		{"a slow disk", 16, 1, Planned, 0, 50 * time.Millisecond, 0.05, Disk},
-		{"a repair on a slow disk", 16, 1, Repair, 0, 50 * time.Millisecond, 1, Disk},
+		{"a repair on a slow disk", 16, 1, Repair, 0, 50 * time.Millisecond, 0.125, Disk},
 		{"syncs that wait for a busy CPU", 1, 0.5, Planned, 2500 * time.Microsecond, 50 * time.Millisecond, 0.2, Delay},
 		{"routine work", 16, 1, Routine, 0, 0, 0.125, Clients},
 		{"routine work on a small node", 0.25, 0.025, Routine, 0, 0, 0.03125, Clients},

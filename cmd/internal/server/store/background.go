@@ -47,8 +47,12 @@ func (s *Store) urgency() (u background.Urgency) {
 		return background.Urgent
 	}
 	regions := c.Oracle.Regions()
-	beforeLoss := votersBeforeLoss(c.Peers.Table(), c.Oracle.Directory().RegionReplicas())
-	if slices.ContainsFunc(regions, func(r pdpb.Descriptor) bool { return isRepairing(&r, c.Peers.Self, beforeLoss, c.Network.Standing) }) {
+	table := c.Peers.Table()
+	beforeLoss := votersBeforeLoss(table, c.Oracle.Directory().RegionReplicas())
+	repairing := func(r pdpb.Descriptor) bool {
+		return isRepairing(&r, c.Peers.Self, table, beforeLoss, c.Network.Standing)
+	}
+	if slices.ContainsFunc(regions, repairing) {
 		u = background.Repair
 	}
 	if c.Host.Discarding() && slices.ContainsFunc(regions, s.lacksReplica) { // it may be waiting for the span (X3)
@@ -85,10 +89,14 @@ func votersBeforeLoss(table *pdpb.Cluster, replicas int) int {
 
 // isRepairing reports whether a store has a replica of a region whose learner makes up for a lost voter. Such a repair goes
 // on after its copy, since the replicas are compared before the promotion.
-func isRepairing(region *pdpb.Descriptor, store raftid.StoreID, votersBeforeLoss int, standingOf func(raftid.StoreID) standing.Standing) bool {
+func isRepairing(region *pdpb.Descriptor, store raftid.StoreID, table *pdpb.Cluster, votersBeforeLoss int, standingOf func(raftid.StoreID) standing.Standing) bool {
 	_, placed := region.PeerOn(store)
 	return placed && slices.ContainsFunc(region.Peers, func(p pdpb.Peer) bool {
-		return p.Role == pdpb.Learner && copyUrgency(region, p.Replica, votersBeforeLoss, standingOf) >= background.Repair
+		if p.Role != pdpb.Learner {
+			return false
+		}
+		m, listed := table.Member(p.Store) // the replicas of a learner member are never promoted
+		return listed && m.State != pdpb.MemberLearner && copyUrgency(region, p.Replica, votersBeforeLoss, standingOf) >= background.Repair
 	})
 }
 

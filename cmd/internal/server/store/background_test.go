@@ -42,10 +42,15 @@ func TestCopyUrgency(t *testing.T) {
 			continue
 		}
 		repair := c.want == background.Repair
+		table := &pdpb.Cluster{Members: []pdpb.Member{{Store: pdpb.Store{ID: learner}, State: pdpb.MemberPromoting}}}
 		for store, want := range map[raftid.StoreID]bool{1: repair, learner: repair, 8: false} {
-			if got := isRepairing(region, store, c.beforeLoss, standingOf); got != want {
+			if got := isRepairing(region, store, table, c.beforeLoss, standingOf); got != want {
 				t.Errorf("after the copy of %s, store %d is repairing: %t, want %t", c.name, store, got, want)
 			}
+		}
+		table.Members[0].State = pdpb.MemberLearner
+		if isRepairing(region, 1, table, c.beforeLoss, standingOf) {
+			t.Errorf("a learner member in place of %s counts as a repair", c.name)
 		}
 	}
 }
