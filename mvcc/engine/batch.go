@@ -231,6 +231,7 @@ func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
 	}
 	e.count(delta)
 	e.backlog.duringFlush.Add(n)
+	e.backlog.written.Add(max(delta.bytes, 0))
 	e.wrote(n)
 	return nil
 }

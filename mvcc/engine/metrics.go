@@ -16,8 +16,6 @@ func (e *Engine) count(t totals) {
 	e.live.Add(t.keys)
 	if t.bytes < 0 {
 		e.Reclaimer.removed.Add(-t.bytes)
-	} else {
-		e.backlog.written.Add(t.bytes)
 	}
 }
 

@@ -29,7 +29,7 @@ type backlog struct {
 
 	sublevels   atomic.Int32
 	stalling    atomic.Bool  // memtables or flushable ingests are piling up
-	written     atomic.Int64 // logical bytes, since the start
+	written     atomic.Int64 // logical bytes of batches, and so without received copies
 	reclaim     atomic.Pointer[runningReclaim]
 	duringFlush atomic.Int64 // bytes committed since the last flush began
 	fullFlush   atomic.Bool  // the last flush had at least half of a memtable

@@ -90,6 +90,22 @@ func (fs createdFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fil
 	return fs.FS.Create(name, category)
 }
 
+func TestOnlyWritesOutrunAReclaim(t *testing.T) {
+	e := openPaced(t, vfs.NewMem())
+	putEvery(t, e, 1, 2, spaceValueBytes)
+	putEvery(t, e, 2, 4, 1)
+	defer e.backlog.beginReclaim(1)()
+	_, err := collect(t.Context(), e, mvcc.Span{}, 0, 4)
+	succeed(t, err)
+	if got := e.backlog.reclaimUrgency(); got != background.Routine {
+		t.Errorf("after MVCC GC, a Reclaim has the urgency %d", got)
+	}
+	putEvery(t, e, 2, 5, 1)
+	if got := e.backlog.reclaimUrgency(); got != background.Urgent {
+		t.Errorf("after further writes, a Reclaim has the urgency %d", got)
+	}
+}
+
 func TestUrgencyOfAwaitedWork(t *testing.T) {
 	for _, c := range []struct {
 		name    string
