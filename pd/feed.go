@@ -20,6 +20,10 @@ type Sender interface {
 // hears nothing then, and subscribes anew, here or elsewhere (S5).
 const dropsMax = 16
 
+// lifeStep is added to the life when a stream is forgotten. A request of the same session may open it again without its
+// subscriptions, and the frames' numbers need not show that if the first are lost. Starts and replicas use the lower bits.
+const lifeStep = 1 << 48
+
 // reusedItemsMax bounds the buffer that a remote stream keeps between frames.
 const reusedItemsMax = 512
 
@@ -28,7 +32,7 @@ const reusedItemsMax = 512
 // subscription per region and stream.
 type feed struct {
 	self     raftid.StoreID
-	life     uint64
+	life     uint64    // of the next stream
 	streams  []*stream // by store, so that simulations repeat
 	byRegion map[pdpb.RegionID][]*stream
 	buf      []byte
@@ -38,6 +42,7 @@ type feed struct {
 type stream struct {
 	store   raftid.StoreID
 	session uint64
+	life    uint64
 	seq     uint64
 	subs    map[pdpb.RegionID]struct{}
 	acks    []order.Ack
@@ -76,7 +81,7 @@ func (f *feed) subscribe(core *order.Core, from raftid.StoreID, req *order.Subsc
 		if s != nil {
 			f.drop(s)
 		}
-		s = &stream{store: from, session: req.Session, subs: map[pdpb.RegionID]struct{}{}}
+		s = &stream{store: from, session: req.Session, life: f.life, subs: map[pdpb.RegionID]struct{}{}}
 		f.streams = slices.Insert(f.streams, at, s)
 	}
 	for _, id := range req.Remove {
@@ -193,7 +198,7 @@ func (f *feed) flush(mark pdpb.Mark, role order.Role, dir uint64, local func(*or
 		}
 		s.due = false
 		s.seq++
-		fr := &order.Frame{Session: s.session, Seq: s.seq, Life: f.life, Role: role, Dir: dir, Acks: s.acks, Items: s.items, Mark: mark}
+		fr := &order.Frame{Session: s.session, Seq: s.seq, Life: s.life, Role: role, Dir: dir, Acks: s.acks, Items: s.items, Mark: mark}
 		s.acks, s.items = nil, nil
 		if s.store == f.self {
 			if local != nil {
@@ -216,5 +221,6 @@ func (f *feed) flush(mark pdpb.Mark, role order.Role, dir uint64, local func(*or
 	}
 	for _, s := range unreachable {
 		f.drop(s)
+		f.life += lifeStep
 	}
 }

@@ -40,3 +40,50 @@ func TestEachCutSendsOneFrameToEveryStream(t *testing.T) {
 	f.wantMark(5, 7, 1, 5)
 	flush("when a store may have lost a frame", 7)
 }
+
+// lossyLink carries frames to a client, unless it is down.
+type lossyLink struct {
+	t        *testing.T
+	client   *order.ClientCore
+	down     bool
+	accepted bool // the last frame
+}
+
+func (l *lossyLink) SendFrame(_ raftid.StoreID, data []byte) bool {
+	if l.down {
+		return false
+	}
+	frame, err := order.DecodeFrame(data)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	_, l.accepted = l.client.Frame(1, frame)
+	return true
+}
+
+// A request of the same session opens a forgotten stream again, without its subscriptions. Its second frame has the
+// number that the store expects next.
+func TestForgottenStreamDoesNotPassForItsPredecessor(t *testing.T) {
+	f, core := newFeed(1, 1), NewMachine().Core()
+	link := &lossyLink{t: t, client: order.NewClientCore(order.ClientOptions{Self: 7, Members: []raftid.StoreID{1}})}
+	request := link.client.Take().Requests[0].Subscribe
+	send := func(frames int, down bool) {
+		link.down = down
+		for range frames {
+			f.all()
+			f.flush(pdpb.Mark{}, order.Role{}, 0, nil, link)
+		}
+	}
+	f.subscribe(core, 7, request)
+	send(1, false)
+	if !link.accepted {
+		t.Fatal("the store refused the first frame")
+	}
+	send(dropsMax, true)
+	f.subscribe(core, 7, request)
+	send(1, true)
+	send(1, false)
+	if link.accepted {
+		t.Error("the store took the frame for the next of its stream")
+	}
+}
