@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"braid/internal/raftid"
+	"braid/mvcc"
 	"braid/pd/pdpb"
 )
 
@@ -96,6 +97,8 @@ type ClientCore struct {
 
 	woken []uint64 // regions that are no longer idle, for TakeWoken
 
+	followed followed
+
 	needSub  []pdpb.RegionID            // to be subscribed
 	drop     []pdpb.RegionID            // to be unsubscribed
 	left     map[pdpb.RegionID]struct{} // unsubscribed in this session
@@ -147,7 +150,8 @@ type sub struct {
 	oldNewest uint64
 	settled   bool // oldMark and oldNewest mean something
 
-	idle bool // see TrackIdle
+	idle       bool          // see TrackIdle
+	lastChange mvcc.Revision // see LastChange
 
 	refetch   bool   // its replica lacks items above have that were delivered
 	have      uint64 // meaningful with refetch
@@ -177,6 +181,7 @@ func NewClientCore(o ClientOptions) *ClientCore {
 	o.setDefaults()
 	c := &ClientCore{opts: o, id: o.Session, subs: map[pdpb.RegionID]*sub{}, left: map[pdpb.RegionID]struct{}{}, newest: pdpb.Mark{Rev: FirstRevision, Floor: NoFloor}}
 	c.stream.session = o.Session
+	c.followed.regions = map[pdpb.RegionID]*followedRegion{}
 	c.SetMembers(o.Members)
 	return c
 }
@@ -216,7 +221,8 @@ func (c *ClientCore) Take() Output {
 // again begins anew.
 func (c *ClientCore) Register(id pdpb.RegionID, have uint64) {
 	c.Unregister(id)
-	c.subs[id] = &sub{id: id, oldNewest: have}
+	// The acknowledgement of a followed region may arrive before this request is sent, and comes without items.
+	c.subs[id] = &sub{id: id, oldNewest: have, have: have, refetch: c.followed.regions[id] != nil}
 	c.unacked++
 	if _, ok := c.left[id]; ok {
 		// An acknowledgement of the subscription before may still be on its way and would be
@@ -239,8 +245,10 @@ func (c *ClientCore) Unregister(id pdpb.RegionID) {
 	}
 	c.wake(s)
 	delete(c.subs, id)
-	c.drop = append(c.drop, id)
-	c.left[id] = struct{}{}
+	if c.followed.regions[id] == nil {
+		c.drop = append(c.drop, id)
+		c.left[id] = struct{}{}
+	}
 	s.id = 0 // lists may still hold it
 	c.step()
 }
@@ -312,7 +320,8 @@ func (c *ClientCore) openStream(member raftid.StoreID) {
 		}
 	}
 	c.unacked = len(c.subs)
-	c.needSub = slices.Sorted(maps.Keys(c.subs))
+	c.followed.restart()
+	c.needSub = c.unacknowledged()
 	c.drop = nil
 	clear(c.left)
 	c.subReqs = lane{}
@@ -321,6 +330,20 @@ func (c *ClientCore) openStream(member raftid.StoreID) {
 	c.stream = stream{member: member, session: c.stream.session + 1, opened: c.now, lastLive: c.stream.lastLive, reopen: true}
 	c.dirVersion = 0
 	c.subsSent = c.now
+}
+
+// unacknowledged returns the regions that the session has yet to acknowledge, ascending.
+func (c *ClientCore) unacknowledged() []pdpb.RegionID {
+	ids := c.followed.appendLacking(nil)
+	if c.unacked > 0 {
+		for id, s := range c.subs {
+			if !s.acked {
+				ids = append(ids, id)
+			}
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 // SetRole tells what the member in process knows of pd's leadership; older terms are ignored (but see learn). When

@@ -43,6 +43,7 @@ func (c *ClientCore) settle(f *Frame) {
 	if f.Role.Leader != 0 {
 		c.stream.lastLive = c.now
 	}
+	c.followed.take(f)
 	for _, a := range f.Acks {
 		s := c.subs[a.Region]
 		if s == nil {
@@ -68,6 +69,7 @@ func (c *ClientCore) settle(f *Frame) {
 			continue
 		}
 		s.seenUpto = max(s.seenUpto, it.Upto)
+		s.lastChange = max(s.lastChange, lastChange(it))
 		if !s.acked {
 			continue
 		}
@@ -320,6 +322,10 @@ func (c *ClientCore) tickStream() {
 		c.openStream(better)
 		return
 	}
+	if c.followed.unwanted >= unwantedMax {
+		c.openStream(st.member)
+		return
+	}
 	live := max(st.lastLive, st.opened)
 	stuck := c.want > st.mark.Cut && c.now-c.wantSince > c.opts.StandstillAfter && c.now-st.opened > c.opts.StandstillAfter
 	if c.now-live > c.opts.StandstillAfter || stuck {
@@ -333,21 +339,24 @@ func (c *ClientCore) tickStream() {
 			return
 		}
 	}
-	if (c.unacked > 0 || !st.frames) && c.now-c.subsSent >= c.opts.SubscribeRetry && c.subReqs.id == 0 {
-		c.needSub = c.needSub[:0]
-		for id, s := range c.subs {
-			if !s.acked {
-				c.needSub = append(c.needSub, id)
-			}
-		}
-		slices.Sort(c.needSub)
-		c.subsSent = 0
-		c.subReqs.retryAt = 0
-		st.reopen = true
+	if c.now-c.subsSent >= c.opts.SubscribeRetry && c.subReqs.id == 0 {
+		c.repeatSubscriptions()
 	}
 	if c.want > st.mark.Cut {
 		c.asked = 0
 	}
+}
+
+// repeatSubscriptions asks again for whatever the session has not acknowledged.
+func (c *ClientCore) repeatSubscriptions() {
+	ids := c.unacknowledged()
+	if len(ids) == 0 && c.stream.frames {
+		return
+	}
+	c.needSub = ids
+	c.subsSent = 0
+	c.subReqs.retryAt = 0
+	c.stream.reopen = true
 }
 
 // betterMember returns a member to replace a remote one that should be avoided, or zero. Every write of this store's
@@ -444,6 +453,9 @@ func (c *ClientCore) stepStream() {
 		for _, id := range c.needSub[:n] {
 			s := c.subs[id]
 			if s == nil || s.acked && !s.refetch {
+				if c.followed.lacks(id) {
+					req.Add = append(req.Add, Subscription{Region: id, Have: haveAllItems})
+				}
 				continue
 			}
 			have := s.oldNewest

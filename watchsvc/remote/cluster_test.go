@@ -53,20 +53,23 @@ type traffic struct{ polls, bytes int }
 type revision struct {
 	events  []mvcc.Version
 	regions []pdpb.Descriptor
+	read    pdpb.RegionID // takes part in it without an event
 }
 
-// store implements Order and Engine.
+// store implements Order, Stream and Engine.
 type store struct {
 	*cluster
-	service   *Service
-	hub       *watchsvc.Hub
-	replicas  []*fakeReplica
-	directory mvcc.Revision
-	stored    map[byte]mvcc.Revision // how much of each key's history the engine has
-	due       time.Duration
-	hubWaits  bool // for a deadline
-	down      bool // according to the failure detector
-	silent    bool // drops polls
+	service         *Service
+	hub             *watchsvc.Hub
+	replicas        []*fakeReplica
+	directory       mvcc.Revision
+	stored          map[byte]mvcc.Revision // how much of each key's history the engine has
+	stream          fakeStream
+	due             time.Duration
+	hubWaits        bool // for a deadline
+	down            bool // according to the failure detector
+	silent          bool // drops polls and their responses
+	previousRelease bool // does not know changes_only
 	// eventTime is how long a response with events takes on its link, which carries one at a time until busyUntil.
 	eventTime, busyUntil time.Duration
 }
@@ -96,7 +99,7 @@ func newClusterOf(stores int, cfg Config, hub watchsvc.Options) *cluster {
 	c := &cluster{log: []revision{first, first}, calls: map[uint8]int{}, onRead: func(*store) {}, onSleep: func() {}}
 	for i := range stores {
 		s := &store{cluster: c, directory: 1, stored: map[byte]mvcc.Revision{}}
-		cfg.Self, cfg.Order, cfg.Engine, cfg.Network, cfg.Clock = raftid.StoreID(i+1), s, s, c, c
+		cfg.Self, cfg.Order, cfg.Stream, cfg.Engine, cfg.Network, cfg.Clock = raftid.StoreID(i+1), s, s, s, c, c
 		s.service = New(cfg)
 		hub.History, hub.Current = countedHistory{s.service.History, c}, s.Current
 		hub.Now = func() time.Time { return time.Unix(0, 0).Add(c.now) }
@@ -137,9 +140,15 @@ func (c *cluster) send(to raftid.StoreID, payload []byte, done func([]byte, erro
 	ctx, cancel := context.WithCancel(context.Background())
 	c.polled.polls++
 	c.polled.bytes += len(payload)
+	if c.stores[to-1].previousRelease {
+		payload = withoutChangesOnly(payload)
+	}
 	if s := c.stores[to-1]; !s.silent {
 		c.packets = append(c.packets, func() {
 			s.service.Server.ServePoll(ctx, payload, func(b []byte, err error) {
+				if s.silent {
+					return
+				}
 				c.polled.bytes += len(b)
 				if s.eventTime > 0 && hasEvents(b, payload) {
 					s.busyUntil = max(s.busyUntil, c.now) + s.eventTime

@@ -34,6 +34,7 @@ type pollOptions struct {
 	previous      []uint64     // the regions whose events need previous values, sorted
 	filters       []keyset.Set // for each cursor; nil for all keys
 	unknownFilter bool
+	changesOnly   bool
 	lazy          bool
 	compress      bool
 }
@@ -45,7 +46,10 @@ type pollResponse struct {
 
 // encodePoll encodes a poll with its options, and records its filters.
 func (s *Service) encodePoll(p *poll, store raftid.StoreID, now time.Duration) ([]byte, error) {
-	req := &remotepb.PollRequest{Poll: p.request.append(nil), Regions: s.previous.wanted(p.request.regions, now), Lazy: p.mode == lazyPoll, Compress: true}
+	req := &remotepb.PollRequest{
+		Poll: p.request.append(nil), Regions: s.previous.wanted(p.request.regions, now),
+		ChangesOnly: p.changesOnly, Lazy: p.lazy, Compress: true,
+	}
 	for i, g := range p.segments {
 		filter, sent := g.upstream.filter.next(store)
 		if filter != nil {
@@ -69,7 +73,10 @@ func decodePoll(payload []byte, cache *filterCache) (*pollRequest, pollOptions, 
 		return nil, pollOptions{}, err
 	}
 	slices.Sort(req.Regions)
-	o := pollOptions{previous: req.Regions, filters: make([]keyset.Set, len(q.regions)), lazy: req.Lazy, compress: req.Compress}
+	o := pollOptions{
+		previous: req.Regions, filters: make([]keyset.Set, len(q.regions)),
+		changesOnly: req.ChangesOnly, lazy: req.Lazy, compress: req.Compress,
+	}
 	for _, f := range req.Filters {
 		if uint64(f.Cursor) >= uint64(len(q.regions)) {
 			return nil, pollOptions{}, fmt.Errorf("watch: filter for cursor %d of %d", f.Cursor, len(q.regions))

@@ -57,10 +57,12 @@ func (f *segmentFilter) observe(u *update, unknownFilter bool) {
 	}
 }
 
+func (f *segmentFilter) valid() bool { return f.filter != nil && !f.filter.Revoked() }
+
 // due reports whether the events have paid for a new filter.
 func (f *segmentFilter) due(baseEvents int) bool {
 	cost := baseEvents + f.watchers
-	if f.useless || f.filter != nil && !f.filter.Revoked() {
+	if f.useless || f.valid() {
 		cost *= refreshFactor
 	}
 	return f.events >= cost
@@ -86,7 +88,7 @@ func (s *Service) renewFilters(due []*segment) {
 
 // next returns the filter for a poll, and how it is sent. Both are nil for all keys.
 func (f *segmentFilter) next(store raftid.StoreID) (*watchsvc.Filter, *remotepb.Filter) {
-	if f.filter == nil || f.filter.Revoked() {
+	if !f.valid() {
 		return nil, nil
 	}
 	if f.sentTo == store {

@@ -214,7 +214,7 @@ func TestWaitingEndsALazyPoll(t *testing.T) {
 			c := newCluster(Config{}, 0)
 			c.split("e", 1, 3)
 			w := c.stores[2].watch(mvcc.Span{Start: []byte("d"), End: []byte("f")}, c.Current()+1)
-			c.write(int(3*eagerFor/hop), 'b')
+			c.write(int(3*awaitedFor/hop), 'b')
 			for sub := w.service.subscriptions[0]; sub.inflight == nil || sub.inflight.deadline-sub.inflight.slack < c.now+20*hop; {
 				c.write(1, 'b')
 			}
@@ -252,7 +252,7 @@ func TestProgressRequestsCostPollsAndOtherWritesDoNot(t *testing.T) {
 	const requests, writesBetween = 40, 20
 	c := newCluster(Config{}, 0)
 	w := c.stores[2].watch(mvcc.Span{Start: []byte("a"), End: []byte("b")}, c.Current()+1)
-	c.write(int(3*eagerFor/hop), 'b')
+	c.write(int(3*awaitedFor/hop), 'b')
 	lastProgress(t, w.stream) // a watcher gets no progress before it has caught up
 	before := c.polled.polls
 	for range requests {
@@ -269,7 +269,7 @@ func TestProgressRequestsCostPollsAndOtherWritesDoNot(t *testing.T) {
 	}
 }
 
-// A response for all watchers cannot be below an event of one of them, so the quiet region must keep advancing.
+// A response for all watchers cannot be below an event of one of them, so the filtered region must keep advancing.
 func TestProgressCatchesUpWithAnotherGroupsEvents(t *testing.T) {
 	c := newCluster(Config{}, 0)
 	c.split("e", 1, 3)
@@ -278,10 +278,13 @@ func TestProgressCatchesUpWithAnotherGroupsEvents(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.write(int(3*eagerFor/hop), 'b')
+	c.write(int(3*awaitedFor/hop), 'b')
 	lastProgress(t, w.stream)
 	w.stream.RequestProgress()
-	c.write(5, 'f')
+	for range 5 {
+		c.put('b')
+		c.write(1, 'f')
+	}
 	c.run(8 * hop)
 	if got := lastProgress(t, w.stream); got != c.Current() {
 		t.Errorf("progress is at revision %d, want %d", got, c.Current())
@@ -365,7 +368,7 @@ func TestProgressCatchesUpWithALaterWatcher(t *testing.T) {
 		c := newCluster(Config{}, 0)
 		c.split("e", 1, 3)
 		w := c.stores[2].watch(mvcc.Span{Start: []byte("a"), End: []byte("b")}, c.Current()+1)
-		c.write(int(3*eagerFor/hop), 'b')
+		c.write(int(3*awaitedFor/hop), 'b')
 		lastProgress(t, w.stream)
 		w.stream.RequestProgress()
 		c.write(2, 'b') // the response to the eager poll is on its way

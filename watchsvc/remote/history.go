@@ -142,8 +142,27 @@ func (r *historyRead) run(ctx context.Context, from mvcc.EventID, to mvcc.Revisi
 	return nil
 }
 
-// fetch requests the next page of a part.
+// fetch continues a part. It does not ask for the last revisions if those are known to have no events, since only
+// this store's stream may have reached them.
 func (r *historyRead) fetch(ctx context.Context, i int, from mvcc.EventID, to mvcc.Revision) error {
+	var last mvcc.Revision
+	for _, rt := range r.parts[i].routes {
+		last = max(last, rt.last)
+	}
+	if from.Rev <= last {
+		if err := r.fetchThrough(ctx, i, from, last); err != nil {
+			return err
+		}
+		from = r.parts[i].end
+	}
+	if from.Rev > last {
+		r.parts[i].end = startOf(to + 1)
+	}
+	return nil
+}
+
+// fetchThrough requests the next page of a part.
+func (r *historyRead) fetchThrough(ctx context.Context, i int, from mvcc.EventID, to mvcc.Revision) error {
 	h, part := r.history, &r.parts[i]
 	q := pageRequest{from: from.Rev, fromSub: from.Sub, to: to, bytesMax: h.cfg.PageBytes / min(len(r.parts), pageSharesMax)}
 	if len(part.routes) > 1 {

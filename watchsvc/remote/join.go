@@ -16,6 +16,7 @@ func (s *Service) join(i int) bool {
 	}
 	left.span.End, left.handover = right.span.End, max(left.handover, right.handover)
 	left.floor.raise(right.floor.load())
+	left.quiet = quietRevisions{}
 	left.upstream.poll, right.upstream.poll = nil, nil // a poll in flight may name a region that covers only one side
 	s.segments = slices.Delete(s.segments, i, i+1)
 	s.invalidate()

@@ -10,23 +10,12 @@ import (
 )
 
 const (
-	// pollIdle is how long an idle poll may wait, and pollUrgent any other.
+	// pollUrgent is how long a poll waits while revisions are given, and pollIdle how long otherwise. A response without
+	// a change shows that the source is alive and current (W2), and whether it has a leader.
 	pollIdle, pollUrgent = 10 * time.Second, 300 * time.Millisecond
-	// eagerFor is about how long polls stay eager after an event has waited for a segment. It spans the gaps between
-	// the events of all but a quiet watch, whose events then take one more round trip.
-	eagerFor = 2 * time.Second
-)
-
-// pollMode is what a poll waits for (W12).
-type pollMode int
-
-const (
-	// idlePoll waits long for a region to advance, and is replaced when the order does.
-	idlePoll pollMode = iota
-	// eagerPoll waits briefly for a region to advance.
-	eagerPoll
-	// lazyPoll waits briefly for an event.
-	lazyPoll
+	// awaitedFor is about how long a segment counts as awaited after an event has waited for it. It spans the gaps between
+	// the events of all but a quiet watch, whose events may then take one more round trip.
+	awaitedFor = 2 * time.Second
 )
 
 // poll is one request to a store, for the events of all segments that it feeds. sendPolls starts one for each store,
@@ -35,12 +24,12 @@ type poll struct {
 	request  pollRequest
 	segments []*segment         // parallel to request.regions
 	filters  []*watchsvc.Filter // likewise; nil for all keys
-	mode     pollMode
-	least    mvcc.Revision // of the cursors
-	// behind is set if a segment is behind a revision that this store knows of, or is not known to have a leader.
-	behind bool
-	// unproven is set if a segment has not been polled before, or its last poll has shown no leader.
-	unproven bool
+	// changesOnly is set unless a segment needs a response although its region has not changed.
+	changesOnly bool
+	// lazy is set if the changes that filters leave out need no response either (W12).
+	lazy bool
+	// prompt is set if the source has something to say already.
+	prompt bool
 
 	deadline time.Duration
 	slack    time.Duration // the part of the deadline after the wait for events
@@ -52,43 +41,42 @@ type poll struct {
 	err error
 }
 
-// eager reports whether something waits for one of the segments to advance, or an event has lately done so.
-func (sub *subscription) eager(now time.Duration) bool {
-	eager := false
-	for _, g := range sub.segments {
-		g.takeAwaited(now)
-		if now < g.upstream.eagerUntil || g.feed.Through() < g.needed.load() {
-			eager = true
+// noticeAwaited finds out whether something waits for the segment to advance, or an event has lately done so. It looks at
+// the flag only once half of that time is over, because the hub does not wake the service again while the flag stays set.
+func (g *segment) noticeAwaited(now time.Duration) {
+	up := &g.upstream
+	if now >= up.awaitedUntil-awaitedFor/2 {
+		awaited := g.awaited.Swap(false)
+		if awaited {
+			up.awaitedUntil = now + awaitedFor
 		}
 	}
-	return eager
+	up.awaited = now < up.awaitedUntil || g.feed.Through() < g.needed.load()
 }
 
-// takeAwaited prolongs a segment's eagerness if it has been awaited again. It looks only once half of that time is over,
-// because the hub does not wake the service again while the flag stays set.
-func (g *segment) takeAwaited(now time.Duration) {
-	if now < g.upstream.eagerUntil-eagerFor/2 {
-		return
+// review updates a poll in flight with what the stream has shown since it was sent.
+func (p *poll) review(current mvcc.Revision, now time.Duration) {
+	if current > p.request.want {
+		p.deadline = min(p.deadline, now+pollUrgent+p.slack) // the source shortens its wait too
 	}
-	awaited := g.awaited.Swap(false)
-	if awaited {
-		g.upstream.eagerUntil = now + eagerFor
+	if !p.prompt && !p.lazy {
+		p.prompt = slices.ContainsFunc(p.segments, func(g *segment) bool { return g.upstream.resolution == afterEvents })
 	}
 }
 
-// outdated reports whether a poll in flight should be replaced, given the segments of its store. The replacement is
-// eager. An eager poll that is behind is answered soon and is never replaced, or frequent changes could keep every
-// response from arriving.
-func (p *poll) outdated(segments []*segment, current mvcc.Revision, eager bool) bool {
-	switch {
-	case p.mode == eagerPoll && p.behind:
+// outdated reports whether a poll in flight should be replaced, given the segments of its store. A prompt one never is,
+// or frequent changes could keep every response from arriving.
+func (p *poll) outdated(segments []*segment) bool {
+	if p.prompt {
 		return false
-	case p.mode == idlePoll && p.request.want < current:
-		return true
-	case p.mode == lazyPoll && (eager || slices.ContainsFunc(p.filters, isRevoked)):
+	}
+	if len(segments) == 0 || p.lazy && slices.ContainsFunc(p.filters, isRevoked) {
 		return true
 	}
-	return len(segments) == 0 || slices.ContainsFunc(segments, func(g *segment) bool { return g.upstream.poll != p })
+	return slices.ContainsFunc(segments, func(g *segment) bool {
+		up := &g.upstream
+		return up.poll != p || p.changesOnly && up.resolution == bySource || p.lazy && up.awaited && up.resolution == afterEvents
+	})
 }
 
 // timedOut reports whether to give up on a store's poll.
@@ -106,12 +94,12 @@ func (p *poll) nextCheck(now time.Duration) time.Duration {
 
 func isRevoked(f *watchsvc.Filter) bool { return f != nil && f.Revoked() }
 
-func (s *Service) startPoll(sub *subscription, current mvcc.Revision, eager bool, now time.Duration, send Send) {
+func (s *Service) startPoll(sub *subscription, current mvcc.Revision, now time.Duration, send Send) {
 	p := newPoll(s, sub, current)
-	p.chooseMode(sub, eager)
 	p.slack, p.grace = s.timeouts.of(sub.store, pollSlack), s.timeouts.grace()
 	p.deadline = now + p.request.wait + p.slack
-	sub.inflight, sub.replaced = p, false
+	sub.inflight, sub.known = p, current
+	s.polls.Add(1)
 	p.send(s, sub.store, now, send)
 }
 
@@ -121,35 +109,30 @@ func newPoll(s *Service, sub *subscription, current mvcc.Revision) *poll {
 	sub.sent++
 	first := sub.sent % len(sub.segments)
 	p := &poll{
-		request:  pollRequest{wait: pollUrgent, want: current},
-		segments: slices.Concat(sub.segments[first:], sub.segments[:first]),
-		filters:  make([]*watchsvc.Filter, len(sub.segments)),
-		least:    mvcc.Latest,
+		request:     pollRequest{wait: pollIdle, want: current},
+		segments:    slices.Concat(sub.segments[first:], sub.segments[:first]),
+		filters:     make([]*watchsvc.Filter, len(sub.segments)),
+		changesOnly: true,
 	}
+	var behind, filtered, awaited bool
 	for _, g := range p.segments {
-		region, after := s.regionOf(g.span.Start), g.feed.Through()
-		firstPoll := g.upstream.poll == nil
+		up, region, after := &g.upstream, s.regionOf(g.span.Start), g.feed.Through()
+		firstPoll := up.poll == nil
 		// A response shows whether the region has a leader, and streams that require one end soon.
-		doubtful := g.leaderless.Load() || g.upstream.failed
-		p.behind = p.behind || doubtful || after < current
-		p.unproven = p.unproven || doubtful || firstPoll
-		p.least = min(p.least, after)
+		doubtful := g.leaderless.Load() || up.failed
+		p.changesOnly = p.changesOnly && up.resolution != bySource && !doubtful && !firstPoll
+		behind = behind || doubtful || after < current
+		filtered = filtered || up.filter.valid()
+		awaited = awaited || up.awaited
 		p.request.regions = append(p.request.regions, cursor{region: region.ID, epoch: region.Epoch, after: after})
-		g.upstream.poll = p
+		up.poll = p
 	}
+	if behind || current > sub.known {
+		// Only a short poll may be lazy, because a source of release 0.9 does not shorten a long one.
+		p.request.wait, p.lazy = pollUrgent, p.changesOnly && filtered && !awaited
+	}
+	p.prompt = behind && !p.changesOnly
 	return p
-}
-
-// chooseMode decides what a new poll waits for.
-func (p *poll) chooseMode(sub *subscription, eager bool) {
-	switch {
-	case !p.behind && !sub.advanced:
-		p.mode, p.request.wait = idlePoll, pollIdle
-	case eager || p.unproven || sub.replaced:
-		p.mode = eagerPoll
-	default:
-		p.mode = lazyPoll
-	}
 }
 
 // send sends the poll, whose end a later step then finds.
@@ -175,12 +158,12 @@ func (p *poll) end(s *Service, data []byte, err error) {
 	s.signal()
 }
 
-// LazyBelow reports whether a key's region is being polled lazily, and has not reached a revision.
+// LazyBelow reports whether a key's region stays below a revision only because its poll is lazy.
 func (s *Service) LazyBelow(key []byte, rev mvcc.Revision) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.segments[s.find(key)]
-	return g.feed.Through() < rev && slices.ContainsFunc(s.subscriptions, func(sub *subscription) bool {
-		return sub.inflight != nil && sub.inflight.mode == lazyPoll && slices.Contains(sub.segments, g)
+	return g.upstream.resolution == afterEvents && g.feed.Through() < rev && slices.ContainsFunc(s.subscriptions, func(sub *subscription) bool {
+		return sub.inflight != nil && sub.inflight.lazy && slices.Contains(sub.segments, g)
 	})
 }

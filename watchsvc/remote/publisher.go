@@ -102,8 +102,14 @@ func (s *Server) publish(now time.Duration) (next time.Duration) {
 		q.waiting = append(q.waiting, p)
 	}
 	next = now + idleStep
-	kept := q.waiting[:0]
+	if len(q.waiting) == 0 {
+		return next
+	}
+	current, kept := s.cfg.Order.Current(), q.waiting[:0]
 	for _, p := range q.waiting {
+		if current > p.want {
+			p.deadline = min(p.deadline, now+pollUrgent)
+		}
 		if err := p.ctx.Err(); err != nil {
 			p.reply(nil, err)
 		} else if size, due := s.collect(p); due || now >= p.deadline {
@@ -141,11 +147,23 @@ func (s *Server) collect(p *pendingPoll) (size int, due bool) {
 		for j := range u.events {
 			size += wireSize(&u.events[j])
 		}
-		// After so many skipped events, more may be left unread, and nothing would wake the publisher for them.
-		advanced := u.through > u.after && (!p.lazy || u.skipped >= pollRevisions)
-		due = due || u.status != statusOK || len(u.events) > 0 || advanced
+		due = due || u.status != statusOK || len(u.events) > 0 || u.through > u.after && s.needsAdvance(p, u)
 	}
 	return size, due
+}
+
+// needsAdvance reports whether a poll must be told that a region has advanced without an event for it.
+func (s *Server) needsAdvance(p *pendingPoll, u *update) bool {
+	switch {
+	case p.lazy:
+		// After so many skipped events, more may be left unread, and nothing would wake the publisher for them.
+		return u.skipped >= pollRevisions
+	case !p.changesOnly || u.skipped > 0:
+		return true
+	}
+	// A transaction that only reads a region gives it a revision without an event.
+	last := s.cfg.Stream.LastChange(u.region)
+	return u.after < last && last <= u.through
 }
 
 // wireSize estimates an event's encoded size.

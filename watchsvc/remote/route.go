@@ -37,6 +37,7 @@ type route struct {
 	local  *replica
 	region *pdpb.Descriptor // nil while there is no directory
 	first  raftid.StoreID   // to try
+	last   mvcc.Revision    // the read finds no event above it
 }
 
 // retry repeats a read, which must find its routes anew, while replicas move or are unavailable.

@@ -8,7 +8,8 @@
 //
 //	table.go       spans, and the arrival and departure of local replicas
 //	subscriber.go  polls other stores for watched spans
-//	poll.go        decides what a poll waits for
+//	follow.go      advances those spans by PD's stream while they do not change
+//	poll.go        builds a poll, and decides when to replace it
 //	sources.go     chooses the stores to poll
 //	filter.go      limits polls to the watched keys
 //	envelope.go    encodes a poll's options, and compresses responses
@@ -54,6 +55,16 @@ type Order interface {
 	Current() mvcc.Revision
 }
 
+// Stream is the store's stream from the placement group; *order.Client implements it. Its methods must not block.
+type Stream interface {
+	// Follow replaces the regions that Changes is wanted for.
+	Follow(regions []pdpb.RegionID)
+	// Changes is not ok until the stream has acknowledged the region.
+	Changes(id pdpb.RegionID) (changes pdpb.Changes, ok bool)
+	// LastChange is the highest revision that the stream has given to a region with a local replica.
+	LastChange(id pdpb.RegionID) mvcc.Revision
+}
+
 // Network reaches other stores.
 type Network interface {
 	Alive(store raftid.StoreID) bool
@@ -82,6 +93,7 @@ type Engine interface {
 type Config struct {
 	Self    raftid.StoreID
 	Order   Order
+	Stream  Stream
 	Network Network
 	Engine  Engine
 	Clock   Clock       // default: the system's
@@ -120,12 +132,14 @@ type Service struct {
 	aligned       bool     // no remote segment crosses a boundary of regions
 	seams         [][]byte // boundaries between remote segments that regions lacks
 	wanted        []*segment
+	refollow      bool // wanted or regions has changed since Stream.Follow was called
 	subscriptions []*subscription
 	rewatchAt     time.Duration // before this, rewatched does not rebuild wanted
 
 	stale      atomic.Bool   // wanted, the watched remote segments, must be rebuilt
 	rewatched  atomic.Bool   // likewise, but it can wait: only watchers have come or gone
 	subscribed atomic.Bool   // wanted is not empty
+	polls      atomic.Uint64 // sent
 	losses     atomic.Uint64 // how often a local replica gave up keys (X4)
 }
 
@@ -155,7 +169,7 @@ func (s *Service) Bind(hub *watchsvc.Hub) {
 // DirectoryChanged reports that Order.Regions may have changed. It does not block.
 func (s *Service) DirectoryChanged() { s.signal() }
 
-// OrderAdvanced reports that Order.Mark or Order.Current may have risen. It does not block.
+// OrderAdvanced reports that Order.Mark, Order.Current or Stream.Changes may have changed. It does not block.
 func (s *Service) OrderAdvanced() {
 	if s.subscribed.Load() || s.Server.hasPolls() {
 		s.signal()
@@ -169,6 +183,9 @@ func (s *Service) ReplicaAdvanced() {
 		s.signal()
 	}
 }
+
+// Polls returns how many polls the service has sent.
+func (s *Service) Polls() uint64 { return s.polls.Load() }
 
 // Wake signals that Step has work.
 func (s *Service) Wake() <-chan struct{} { return s.wake }

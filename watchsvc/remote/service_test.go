@@ -82,6 +82,10 @@ func churn(seed uint64) error {
 			if err := watches[rng.IntN(len(watches))].read(); err != nil {
 				return err
 			}
+		case x < 40:
+			repair := s.breakStream()
+			c.run(time.Duration(rng.IntN(3)) * 10 * time.Millisecond)
+			repair()
 		case x < 72:
 			for _, r := range slices.Clone(s.replicas) {
 				s.apply(r, s == c.stores[0] || rng.IntN(3) > 0)

@@ -74,6 +74,7 @@ type segment struct {
 	// handover is the cursor when source took over. Events up to it were fed already.
 	handover mvcc.Revision
 	upstream upstream
+	quiet    quietRevisions
 }
 
 // CompleteThrough implements watchsvc.Source. A remote source advances the feed directly.
@@ -310,7 +311,7 @@ func (s *Service) syncDirectory() {
 	if s.aligned {
 		return
 	}
-	s.aligned = true
+	s.aligned, s.refollow = true, true
 	for i := range s.regions {
 		if start := s.regions[i].Span.Start; s.segments[s.find(start)].source.Load() == nil {
 			s.divide(start)

@@ -17,7 +17,7 @@ func (s *Service) route(key []byte, through mvcc.Revision) route {
 	if r := g.holder; r != nil && (r.resolved.load() >= through || s.heldThrough(r) >= through) {
 		return route{span: g.span, local: r}
 	}
-	rt := route{span: g.span, region: s.regionOf(key), first: g.upstream.store}
+	rt := route{span: g.span, region: s.regionOf(key), first: g.upstream.store, last: g.quiet.lastEventThrough(through)}
 	if rt.region != nil {
 		rt.span = rt.span.Intersect(rt.region.Span)
 	}

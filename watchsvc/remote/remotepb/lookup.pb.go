@@ -266,10 +266,13 @@ type PollRequest struct {
 	// The regions whose events need previous values.
 	Regions []uint64  `protobuf:"varint,2,rep,packed,name=regions,proto3" json:"regions,omitempty"`
 	Filters []*Filter `protobuf:"bytes,3,rep,name=filters,proto3" json:"filters,omitempty"`
-	// The poll waits for events, and not for a region to advance without any.
+	// The poll waits for events that its filters pass, and for no other change.
 	Lazy bool `protobuf:"varint,4,opt,name=lazy,proto3" json:"lazy,omitempty"`
 	// The response may be compressed.
-	Compress      bool `protobuf:"varint,5,opt,name=compress,proto3" json:"compress,omitempty"`
+	Compress bool `protobuf:"varint,5,opt,name=compress,proto3" json:"compress,omitempty"`
+	// PD's stream resolves the sender's regions, so the poll does not wait for a region to advance without a change.
+	// Release 0.9 ignores this.
+	ChangesOnly   bool `protobuf:"varint,6,opt,name=changes_only,json=changesOnly,proto3" json:"changes_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -335,6 +338,13 @@ func (x *PollRequest) GetLazy() bool {
 func (x *PollRequest) GetCompress() bool {
 	if x != nil {
 		return x.Compress
+	}
+	return false
+}
+
+func (x *PollRequest) GetChangesOnly() bool {
+	if x != nil {
+		return x.ChangesOnly
 	}
 	return false
 }
@@ -598,13 +608,14 @@ const file_watchsvc_remote_remotepb_lookup_proto_rawDesc = "" +
 	"\fmod_revision\x18\x02 \x01(\x03R\vmodRevision\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x03R\aversion\x12\x14\n" +
 	"\x05lease\x18\x04 \x01(\x03R\x05lease\x12\x14\n" +
-	"\x05value\x18\x05 \x01(\fR\x05value\"\x9a\x01\n" +
+	"\x05value\x18\x05 \x01(\fR\x05value\"\xbd\x01\n" +
 	"\vPollRequest\x12\x12\n" +
 	"\x04poll\x18\x01 \x01(\fR\x04poll\x12\x18\n" +
 	"\aregions\x18\x02 \x03(\x04R\aregions\x12-\n" +
 	"\afilters\x18\x03 \x03(\v2\x13.braid.watch.FilterR\afilters\x12\x12\n" +
 	"\x04lazy\x18\x04 \x01(\bR\x04lazy\x12\x1a\n" +
-	"\bcompress\x18\x05 \x01(\bR\bcompress\"Y\n" +
+	"\bcompress\x18\x05 \x01(\bR\bcompress\x12!\n" +
+	"\fchanges_only\x18\x06 \x01(\bR\vchangesOnly\"Y\n" +
 	"\x06Filter\x12\x16\n" +
 	"\x06cursor\x18\x01 \x01(\rR\x06cursor\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12'\n" +

@@ -19,7 +19,7 @@ import (
 func (n *Node) openWatches() {
 	n.sources = remote.New(remote.Config{
 		Self: n.self, Order: watchOrder{n.oracle, n.current}, Network: watchNetwork{n.net}, Avoid: n.net.Avoid, Engine: n.engine, Logger: n.log,
-		ElectionTimeout: downAfter(n.cfg), TrackIdle: n.oracle.Client.TrackIdle,
+		ElectionTimeout: downAfter(n.cfg), Stream: n.oracle.Client, TrackIdle: n.oracle.Client.TrackIdle,
 	})
 	n.watches = watchsvc.NewHub(watchsvc.Options{
 		History:   n.sources.History,

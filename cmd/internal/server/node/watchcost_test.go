@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -25,6 +26,31 @@ func (n *testNode) peerBytesReceived(t *testing.T) (bytes int) {
 		bytes += int(m.GetCounter().GetValue())
 	}
 	return bytes
+}
+
+// PD's stream tells a node that the remote regions of a wide watch have not changed.
+func TestUnchangedRemoteRegionsCostNoPolls(t *testing.T) {
+	t.Parallel() // it mostly waits
+	const writes = 200
+	c := fiveNodes(t)
+	n := c.nodes[slices.IndexFunc(c.nodes, func(n *testNode) bool { return replicaOf(n.n.host, "e") != nil })]
+	w := n.watch()
+	w.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z")})
+	w.next()
+	before, began := n.n.sources.Polls(), time.Now()
+	for range writes {
+		rev := n.put("e", "")
+		if r := w.next(); len(r.Events) != 1 || r.Events[0].Kv.ModRevision != rev {
+			t.Fatalf("got %s, want the put at %d", show(r), rev)
+		}
+	}
+	// Each source also responds every 300 ms, to show that it is alive.
+	alive := uint64(len(c.nodes)-1) * uint64(time.Since(began)/(300*time.Millisecond))
+	if polls := n.n.sources.Polls() - before; polls > writes/10+alive {
+		t.Errorf("%d writes to a local region took %d polls, of which %d may have been due", writes, polls, alive)
+	}
+	w.cancel()
+	c.stop(c.nodes...)
 }
 
 // A node without a replica receives only the events that its clients watch.

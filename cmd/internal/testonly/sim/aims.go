@@ -47,6 +47,7 @@ type aim struct {
 
 	loss, late  int  // one packet in so many is lost, overtaken
 	remote      bool // stores follow the members of other stores instead of their own
+	directories int  // only one in so many requests for the directory is sent
 	hole        int  // one in so many cuts that forget is followed by a hole in a stream
 	deaf        int  // one in so many cuts with items is heard by one store only, for some frames
 	raftLoss    int  // one in so many messages of regions' groups is lost
@@ -137,7 +138,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown", "elections", "filters"}, overloadAims, healthAims, getAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown", "elections", "filters", "remotewatch"}, overloadAims, healthAims, getAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers", "replicas"}
@@ -329,6 +330,11 @@ var aims = map[string]aim{
 	"filters": merging(func(a *aim) {
 		a.stores, a.replicas, a.members, a.moves, a.regions = []int{5, 6}, []int{3}, 40, 100, 4
 		a.narrow, a.watches, a.window, a.ops, a.leases, a.crash, a.partition, a.compact = true, 100, 64<<10, 300, 0, 5, 5, 3
+	}),
+	// Wide watches on stores without replicas, whose directories lag behind their streams, while regions split, merge and move.
+	"remotewatch": merging(func(a *aim) {
+		a.stores, a.members, a.regions, a.remote, a.directories = []int{7}, 8, 4, true, 3
+		a.watches, a.window, a.ops, a.txns, a.leases, a.crash, a.partition, a.compact = 60, 64<<10, 150, 30, 0, 3, 2, 5
 	}),
 	// Bursts of gets: local, on stores without replicas while regions split, merge and move, and with responses that end early.
 	"gets":      vary(withGets),

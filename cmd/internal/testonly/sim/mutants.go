@@ -39,6 +39,9 @@ type Mutant struct {
 	set             func(*mutants) // nil selects the product's mutant of the same name
 }
 
+// lostEvent is the symptoms of a watch that skips an event.
+var lostEvent = []string{"I7", "healing watch"}
+
 // Mutants are all rules that can be dropped; each must be caught by one of its symptoms.
 var Mutants = slices.Concat([]Mutant{
 	{"evalearly", "E2", "", []string{"evaluated on another state", "a sequential store"}, nil},
@@ -96,11 +99,20 @@ var Mutants = slices.Concat([]Mutant{
 	{"unownedhistory", "W4", "movewatch", []string{"I7"}, nil},
 	{"frontierheader", "W7", "watch", []string{"W7"}, nil},
 	{"stayidle", "W9", "watch", []string{"I7", "which is complete through"}, nil},
-	{"keepfilter", "W10", "filters", []string{"I7", "healing watch"}, nil},
-	{"joinkeepsfilter", "W10", "filters", []string{"I7", "healing watch"}, nil},
-	{"readfiltered", "W11", "filters", []string{"I7", "healing watch"}, nil},
+	{"keepfilter", "W10", "filters", lostEvent, nil},
+	{"joinkeepsfilter", "W10", "filters", lostEvent, nil},
+	{"readfiltered", "W11", "filters", lostEvent, nil},
 	// Random schedules seldom reach servefiltered, so TestFilterRules in watchsvc/remote catches it.
 	{"staylazy", "W12", "filters", []string{"W12"}, nil},
+	// onlyevents merely delays events, so TestChangeWithoutEventIsReported in watchsvc/remote catches it.
+	{"skipchange", "W13", "remotewatch", lostEvent, nil},
+	{"skipcommit", "W13", "remotewatch", lostEvent, nil},
+	{"beforeack", "W13", "remotewatch", lostEvent, nil},
+	{"keepack", "W13", "remotewatch", lostEvent, nil},
+	{"staledirectory", "W13", "remotewatch", lostEvent, nil},
+	{"firstackonly", "W13", "remotewatch", lostEvent, nil},
+	{"unfollow", "W13", "remotewatch", lostEvent, nil},
+	{"quietforever", "W13", "remotewatch", lostEvent, nil},
 	{"historynorecheck", "X4", "movewatch", []string{"I7"}, nil},
 	{"snapfloorlate", "C1", "snapreads", []string{"I4", "I7"}, nil},
 	{"localordinals", "R1", "txns", []string{"holds", "I7"}, nil},

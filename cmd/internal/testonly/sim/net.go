@@ -323,6 +323,9 @@ type simNet struct{ s *store }
 
 // Call implements order.Net.
 func (n simNet) Call(to raftid.StoreID, m order.Method, payload []byte, done func([]byte, error)) {
+	if w := n.s.w; m == order.MethodDirectory && w.aim.directories > 0 && !w.calm && !w.chance(w.aim.directories) {
+		return
+	}
 	n.s.lastID++
 	n.s.calls[n.s.lastID] = done
 	n.s.w.send(&packet{kind: callPacket, from: n.s.i, to: int(to) - 1, method: m, id: n.s.lastID, data: payload, life: n.s.life})

@@ -190,7 +190,7 @@ func (c *checker) disturb(st *watchStream) {
 	case x < 4:
 		w.stats.ProgressAsked++
 		st.s.RequestProgress()
-		c.checkEager(st)
+		c.checkNotLazy(st)
 	case x < 6 && len(st.watches) > 0:
 		if a := st.watches[w.rng.IntN(len(st.watches))]; a.created {
 			st.s.Progress(a.wid)
@@ -206,8 +206,8 @@ func (c *checker) disturb(st *watchStream) {
 	}
 }
 
-// checkEager checks that a progress request has ended the lazy polls for its stream's watches (W12).
-func (c *checker) checkEager(st *watchStream) {
+// checkNotLazy checks that a progress request has ended the lazy polls that hold back its stream's watches (W12).
+func (c *checker) checkNotLazy(st *watchStream) {
 	target := st.store.hub.Current()
 	c.w.turnHub(st.store)
 	for _, a := range st.watches {

@@ -32,7 +32,7 @@ func (s *store) openHub() {
 		pageBytes = 64 // pages end within revisions
 	}
 	s.sources = remote.New(remote.Config{
-		Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Avoid: s.avoids,
+		Self: s.id, Order: env, Stream: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Avoid: s.avoids,
 		TrackIdle: func(id pdpb.RegionID, applied uint64) bool { return s.client.TrackIdle(id, applied) },
 	})
 	s.hub = watchsvc.New(watchsvc.Options{
@@ -75,7 +75,7 @@ func woken(wake <-chan struct{}) bool {
 	}
 }
 
-// watchEnv implements remote's Order, Network, Engine and Clock for a store.
+// watchEnv implements remote's Order, Stream, Network, Engine and Clock for a store.
 type watchEnv struct{ s *store }
 
 func (e watchEnv) Sleep(context.Context, time.Duration) error { return errWouldBlock }
@@ -83,6 +83,10 @@ func (e watchEnv) Mark() pdpb.Mark                            { return e.s.oracl
 func (e watchEnv) Current() mvcc.Revision                     { return e.Mark().Rev }
 func (e watchEnv) Regions() []pdpb.Descriptor                 { return e.directory().Regions }
 func (e watchEnv) RegionsVersion() uint64                     { return e.directory().Version }
+
+func (e watchEnv) Follow(regions []pdpb.RegionID)                { e.s.client.Follow(regions) }
+func (e watchEnv) Changes(id pdpb.RegionID) (pdpb.Changes, bool) { return e.s.client.Changes(id) }
+func (e watchEnv) LastChange(id pdpb.RegionID) mvcc.Revision     { return e.s.client.LastChange(id) }
 
 func (e watchEnv) Now() time.Duration {
 	if e.s.w.aim.schedule != nil {

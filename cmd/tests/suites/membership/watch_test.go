@@ -9,8 +9,49 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
+
+// TestRemoteWatchesDuringUpgrade upgrades and rolls back six members with three replicas, which have wide and narrow
+// watches. In both directions, regions split, merge and move under a PD leader of either release.
+func TestRemoteWatchesDuringUpgrade(t *testing.T) {
+	t.Parallel()
+	previous, current := release(t, etcdbin.Previous), tc.Braid(t)
+	c := newCluster(t, multiGroup, "--region-replicas=3")
+	c.Bin = previous
+	c.bootstrap(6)
+	c.Admin("scheduler", "pause")
+	l := c.startLoad()
+	for i, n := range c.Nodes {
+		if i%2 == 0 {
+			l.pinned[n].Stop() // the member's feeds are then filtered, since the other watches leave out some writers
+		}
+		for _, span := range []tc.Span{{Start: "a/load/0/", End: "a/load/1"}, {Start: "b/load/4/", End: "c/load/3"}} {
+			l.Watchers = append(l.Watchers, c.Watch(n, span, l.Base+1))
+		}
+	}
+	for _, bin := range []string{current, previous} {
+		l.roll("restart", c.Nodes[:3], bin)
+		for _, half := range [][]*proc.Node{c.Nodes[:3], c.Nodes[3:]} {
+			leader := half[slices.IndexFunc(half, func(n *proc.Node) bool { return c.store(n).PDRole != "" })]
+			l.step("lead PD on "+leader.Name, func() { c.Admin("pd", "transfer", leader.Name) })
+			l.step("split, move and merge", c.reshapeRegion)
+		}
+		l.roll("restart", c.Nodes[3:], bin)
+	}
+	l.verify()
+}
+
+// reshapeRegion splits the keys of the writer of all regions off the region of b, moves them, and merges them back.
+func (c *cluster) reshapeRegion() {
+	c.Admin("region", "split", "b/load/4/")
+	regions := c.Regions()
+	left, right := fmt.Sprint(regions[1].ID), regions[2]
+	to := c.Nodes[slices.IndexFunc(c.Nodes, func(n *proc.Node) bool { return !right.Has(n.Name) })]
+	c.Admin("region", "move", fmt.Sprint(right.ID), right.Peers[0].StoreName, to.Name)
+	c.Admin("region", "merge", left, fmt.Sprint(right.ID))
+}
 
 // TestFeedsBetweenReleases watches narrow spans on every member of a mixed cluster in which each lacks some regions.
 // Each member is killed in turn, so that the others change their sources.
