@@ -158,6 +158,9 @@ func (f *Feed) Excerpt(after mvcc.Revision, keys keyset.Set, revsMax, bytesMax i
 		return x
 	}
 	rest := eventsAbove(s.events, after)
+	if keys == nil && len(rest) > 0 {
+		x.Events = make([]mvcc.Version, 0, min(len(rest), revsMax, 1+bytesMax/rest[0].size()))
+	}
 	for revs, size := 0, 0; len(rest) > 0; revs++ {
 		if revs == revsMax || len(x.Events) > 0 && size+rest[0].size() > bytesMax {
 			x.Through = rest[0].Mod - 1

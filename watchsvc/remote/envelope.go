@@ -1,13 +1,16 @@
 package remote
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/klauspost/compress/s2"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"braid/internal/raftid"
@@ -23,6 +26,8 @@ const (
 	optionsTag = 3
 	// compressedTag is followed by another response as an S2 block.
 	compressedTag = 4
+	// updatesTag begins the first field of a remotepb.PollResponse, which is its plain response.
+	updatesTag = 1<<3 | byte(protowire.BytesType)
 	// compressMin is as for Raft entries: below it, a message's headers outweigh what is saved.
 	compressMin = 512
 	// compressMax bounds what a damaged response can make its receiver allocate. Only a large revision exceeds it.
@@ -91,16 +96,23 @@ func decodePoll(payload []byte, cache *filterCache) (*pollRequest, pollOptions, 
 	return q, o, nil
 }
 
+// encodeResponse copies each value once, into a buffer that then holds the response in whichever form.
 func encodeResponse(updates []update, previous []*remotepb.Previous, o *pollOptions) (data []byte, err error) {
-	data = appendUpdates(make([]byte, 0, updatesSize(updates)), updates)
-	resp := &remotepb.PollResponse{Updates: data, Previous: previous, UnknownFilter: o.unknownFilter}
+	rest := &remotepb.PollResponse{Previous: previous, UnknownFilter: o.unknownFilter}
 	if slices.ContainsFunc(updates, func(u update) bool { return u.skipped > 0 }) {
 		for _, u := range updates {
-			resp.Skipped = append(resp.Skipped, uint64(u.skipped))
+			rest.Skipped = append(rest.Skipped, uint64(u.skipped))
 		}
 	}
-	if len(previous) > 0 || resp.Skipped != nil || resp.UnknownFilter {
-		data, err = proto.Marshal(resp)
+	const headerMax = 1 + binary.MaxVarintLen64
+	restSize := proto.Size(rest)
+	buf := appendUpdates(make([]byte, headerMax, headerMax+updatesSize(updates)+restSize), updates)
+	data = buf[headerMax:]
+	if restSize > 0 {
+		header := binary.AppendUvarint([]byte{updatesTag}, uint64(len(data)))
+		data = buf[headerMax-len(header):]
+		copy(data, header)
+		data, err = proto.MarshalOptions{}.MarshalAppend(data, rest)
 		if err != nil {
 			return nil, err
 		}
@@ -123,19 +135,23 @@ func updatesSize(updates []update) int {
 	return size
 }
 
-// compress returns a response compressed, or as it is if that saves less than an eighth.
+// compressBuffers holds *[]byte. A buffer is used only within one call of compress.
+var compressBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// compress overwrites a response with its compressed form, unless that saves less than an eighth.
 func compress(data []byte) []byte {
 	if len(data) < compressMin || len(data) > compressMax {
 		return data
 	}
-	out := make([]byte, 1+s2.MaxEncodedLen(len(data)))
-	out[0] = compressedTag
+	buf := compressBuffers.Get().(*[]byte)
+	defer compressBuffers.Put(buf)
+	*buf = slices.Grow((*buf)[:0], s2.MaxEncodedLen(len(data)))
 	//lint:ignore SA1019 Members of release 0.9 expect S2.
-	n := len(s2.Encode(out[1:], data)) // in place, since it has room
-	if n > len(data)/8*7 {
+	block := s2.Encode((*buf)[:cap(*buf)], data)
+	if len(block) > len(data)/8*7 {
 		return data
 	}
-	return out[:1+n]
+	return append(append(data[:0], compressedTag), block...)
 }
 
 func decompress(data []byte) ([]byte, error) {
@@ -152,17 +168,32 @@ func decompress(data []byte) ([]byte, error) {
 	return s2.Decode(nil, data[1:])
 }
 
+// unwrapResponse decodes the envelope of a response, if it has one. The updates share its memory, unless the window would
+// then keep much more alive than it counts.
+func unwrapResponse(data []byte) (*remotepb.PollResponse, error) {
+	resp := &remotepb.PollResponse{}
+	if len(data) == 0 || data[0] == wireVersion {
+		resp.Updates = data
+		return resp, nil
+	}
+	if data[0] == updatesTag {
+		updates, n := protowire.ConsumeBytes(data[1:])
+		if n > 0 && len(updates) >= len(data)/8*7 {
+			resp.Updates, data = updates, data[1+n:]
+		}
+	}
+	return resp, proto.UnmarshalOptions{Merge: true}.Unmarshal(data, resp)
+}
+
 // decodeResponse checks a response against its poll, and caches its previous values.
 func (s *Service) decodeResponse(data []byte, p *poll) (pollResponse, error) {
 	data, err := decompress(data)
 	if err != nil {
 		return pollResponse{}, err
 	}
-	resp := remotepb.PollResponse{Updates: data}
-	if len(data) > 0 && data[0] != wireVersion {
-		if err := proto.Unmarshal(data, &resp); err != nil {
-			return pollResponse{}, err
-		}
+	resp, err := unwrapResponse(data)
+	if err != nil {
+		return pollResponse{}, err
 	}
 	updates, err := decodeUpdates(resp.Updates, p.request.regions)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"math"
+	"slices"
 	"time"
 
 	"braid/mvcc"
@@ -282,7 +283,9 @@ func (d decoder) status() status {
 func (d decoder) events(after, through mvcc.Revision) (events []mvcc.Version) {
 	const eventBytesMin = 7
 	last := after + 1
-	for n := d.Len(eventBytesMin); n > 0 && d.Err() == nil; n-- {
+	n := d.Len(eventBytesMin)
+	events = slices.Grow(events, n)
+	for ; n > 0 && d.Err() == nil; n-- {
 		v := mvcc.Version{Mod: d.revision(), Sub: d.Varint(), Create: d.revision(), Version: d.Varint(), Lease: d.Varint(), Key: d.Bytes(), Value: d.Bytes()}
 		if v.Mod < last || v.Mod > through {
 			d.Fail("event at revision %d is outside [%d, %d]", v.Mod, last, through)
