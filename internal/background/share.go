@@ -171,6 +171,10 @@ func (s *share) adjust(now, elapsed, cpuUsed time.Duration, cpus float64) {
 	s.utilization += (used - s.utilization) * min(elapsed.Seconds()/quietAfter.Seconds(), 1)
 	s.cpuSampled = cpuUsed
 
+	// A sample with few timers can miss the wait for a CPU that has made its syncs slow.
+	if s.cause == Delay && now-s.causeAt < quietAfter {
+		s.seen.slowSyncs = 0
+	}
 	cause, lowest := s.seen.judge(elapsed), floor*cpus
 	if cause == Disk {
 		lowest = min(lowest, diskFloor)

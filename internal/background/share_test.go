@@ -125,3 +125,24 @@ func TestDiskThatIsAlwaysSlowHoldsNothingBack(t *testing.T) {
 	m.run(time.Minute)
 	checkCores(t, "with the usual syncs", m.run(time.Minute), 1)
 }
+
+func TestSlowSyncsCountOnlyAfterTimersWereOnTime(t *testing.T) {
+	s := newShare(1, 0)
+	var now time.Duration
+	sample := func() Cause {
+		now += sampleEvery
+		s.charge(now, slice, 0, Planned)
+		s.observeSync(now, sampleEvery)
+		s.adjust(now, sampleEvery, 0, 1)
+		return s.cause
+	}
+	s.observeWakeUp(10 * lateMax)
+	for range quietAfter / sampleEvery {
+		if cause := sample(); cause != Delay {
+			t.Fatalf("at %s, the cause is %q although a timer was late", now, cause)
+		}
+	}
+	if cause := sample(); cause != Disk {
+		t.Errorf("a second after the late timer, the cause is %q", cause)
+	}
+}
