@@ -70,7 +70,8 @@ func (j *Job) Pause(ctx context.Context) error {
 // Step is Pause for work on one record or key, which may cost less than a look at the clock.
 func (j *Job) Step(ctx context.Context, bytes int) error {
 	if j != nil {
-		if j.stepped.Add(int64(bytes)) < stepBytes {
+		stepped := j.stepped.Add(int64(bytes))
+		if stepped < stepBytes {
 			return nil
 		}
 		j.stepped.Store(0)

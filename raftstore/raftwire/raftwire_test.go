@@ -52,7 +52,8 @@ func TestRoundTrip(t *testing.T) {
 			t.Fatalf("item %d: %v, %v", i, got, err)
 		}
 		var x, y, z uint64
-		if it, ok = batch.Next(); !ok || it.Kind != KindControl || Fields(it.Body.View(), &x, &y, &z) != nil || x != 1 || y != 2 || z != 1<<63 {
+		it, ok = batch.Next()
+		if !ok || it.Kind != KindControl || Fields(it.Body.View(), &x, &y, &z) != nil || x != 1 || y != 2 || z != 1<<63 {
 			t.Fatalf("control %d: %v %v", i, it, ok)
 		}
 	}

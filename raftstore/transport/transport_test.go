@@ -182,10 +182,12 @@ func TestQueueLimits(t *testing.T) {
 		t.Fatal("a queue whose peer is away took a frame")
 	}
 	q.setUp(true)
-	if !q.push(newFrame(KindRaft, make([]byte, 5000))) || q.push(frame{KindRaft, nil}) {
+	large, further := q.push(newFrame(KindRaft, make([]byte, 5000))), q.push(frame{KindRaft, nil})
+	if !large || further {
 		t.Fatal("one frame beyond the limit, no second")
 	}
-	if !q.push(newFrame(KindOrder, []byte("x"))) {
+	otherLane := q.push(newFrame(KindOrder, []byte("x")))
+	if !otherLane {
 		t.Fatal("a full lane refuses the other lane's frames")
 	}
 	if fs := q.takeFrames(10); len(fs) != 1 || fs[0].kind != KindOrder {

@@ -172,7 +172,8 @@ func (p *peer) requestHop(ctx context.Context) (hop, error) {
 	arrived := make(chan hop, 1)
 	token := p.dialBacks.add(arrived)
 	err := errNoLink
-	if q != nil && q.push(newFrame(kindDialBack, binary.AppendUvarint(nil, token))) {
+	asked := q != nil && q.push(newFrame(kindDialBack, binary.AppendUvarint(nil, token)))
+	if asked {
 		select {
 		case h := <-arrived:
 			return h, nil
