@@ -19,6 +19,8 @@ const (
 	// spareShare is the share of its processors below which a leader can afford smaller batches. Under Kubernetes' load
 	// they cost up to a quarter of the throughput.
 	spareShare = 0.7
+	// heldBackShare is the least share of its processors that a store gives to background work which it holds back.
+	heldBackShare = 0.2
 )
 
 // resource is something of a store that can limit requests.
@@ -62,6 +64,10 @@ type pressure struct {
 func (p *pressure) observe(stats *statspb.StoreStats, busyShare float64) {
 	copy(p.reports[1:], p.reports[:])
 	p.reports[0] = utilizationOf(stats)
+	// Background work fills the processors up to the threshold of pressure, so moves would cause further moves.
+	if cpu := p.reports[0][cpuResource]; stats.HeldBack != "" && cpu < saturatedShare {
+		p.reports[0][cpuResource] = min(max(cpu-heldBackShare, 0), p.reports[1][cpuResource])
+	}
 	p.busiestRegion = raftid.GroupID(stats.BusiestRegion)
 	p.saturatedFor = max(p.saturatedFor-1, 0)
 	if p.latest() >= saturatedShare {

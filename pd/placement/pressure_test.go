@@ -193,3 +193,29 @@ func TestStatusHasTheUtilization(t *testing.T) {
 		t.Errorf("a store that is down has %+v", got)
 	}
 }
+
+func TestBackgroundWorkCausesNoPressure(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		before, during float64
+		heldBack       string
+		want           bool
+	}{
+		{"moves beside a light load", 0.35, 0.75, "cpu", false},
+		{"a repair beside it", 0.35, 0.9, "cpu", false},
+		{"moves that have relieved the store", 1, 0.6, "cpu", false},
+		{"moves beside a heavy load", 0.7, 0.9, "cpu", true},
+		{"a store that becomes saturated during moves", 0.35, 1, "delay", true},
+		{"a rising load without background work", 0.35, 0.75, "", true},
+	} {
+		var p pressure
+		for _, stats := range []*statspb.StoreStats{{Cpu: c.before}, {Cpu: c.during, HeldBack: c.heldBack}} {
+			for range pressureReports {
+				p.observe(stats, DefaultPolicy().BusyShare)
+			}
+		}
+		if p.on != c.want {
+			t.Errorf("%s: pressure is %t", c.name, p.on)
+		}
+	}
+}
