@@ -123,6 +123,22 @@ func TestJobsShareOneBudget(t *testing.T) {
 	checkCores(t, "four jobs during a repair", 4/finish(4, Repair).Seconds(), repairFloor)
 }
 
+func TestRepairDoesNotWaitForOtherWork(t *testing.T) {
+	for _, other := range []Urgency{Routine, Planned} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNode()
+			n.writing.Store(true)
+			n.cfg.CPUUsed = func() time.Duration { return n.now() } // clients keep the core busy
+			n.work(t, n.begin(Planned))
+			done := make(chan time.Duration)
+			go func() { done <- n.work(t, n.begin(other)) }()
+			waited := n.work(t, n.begin(Repair))
+			checkCores(t, "the repair", 1/(time.Second+waited).Seconds(), repairFloor)
+			<-done
+		})
+	}
+}
+
 func TestStepsPauseByTheirSize(t *testing.T) {
 	for bytes, want := range map[int]int{1 << 20: 1, stepBytes / 8: 8} {
 		synctest.Test(t, func(t *testing.T) {

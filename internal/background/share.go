@@ -74,15 +74,21 @@ type signals struct {
 	limited   bool          // work that is not routine has waited for the share
 }
 
+// account records what some work has paid for.
+type account struct {
+	paid time.Duration // when the work so far is paid for
+	// cpuPaid is the process's CPU time that the waits so far have made room for.
+	cpuPaid time.Duration
+}
+
 // share decides how long background work waits. It has no clock, and its caller serializes the calls. All times count
 // from one origin.
 type share struct {
 	cpus  float64
-	cores float64       // that all background work may use together
-	paid  time.Duration // when the work so far is paid for
-	// cpuPaid is the process's CPU time that the waits so far have made room for.
-	cpuPaid time.Duration
-	seen    signals
+	cores float64 // that all background work may use together
+	// Repairs have their own account, because the slices of other work cost much longer waits.
+	repairs, others account
+	seen            signals
 	// utilization is a moving average of the part of its CPUs that the process uses. cpuSampled is its CPU time at the last sample.
 	utilization float64
 	cpuSampled  time.Duration
@@ -112,15 +118,19 @@ func (s *share) charge(now, worked, cpuUsed time.Duration, u Urgency) time.Durat
 	}
 	most, least, process := s.limits(u)
 	atShare, atFloor := at(worked, most), at(worked, least)
-	s.cpuPaid = max(s.cpuPaid, cpuUsed-time.Duration(s.cpus*float64(sampleEvery)))
-	cost := min(max(at(cpuUsed-s.cpuPaid, process), atShare), atFloor)
-	s.cpuPaid = min(s.cpuPaid+time.Duration(process*float64(cost)), cpuUsed)
-
-	if now-s.paid > sampleEvery { // a shorter delay, as by a late wake-up, does not cost the work its share
-		s.paid = now - worked
+	a := &s.others
+	if u == Repair {
+		a = &s.repairs
 	}
-	s.paid += cost
-	wait := s.paid - now
+	a.cpuPaid = max(a.cpuPaid, cpuUsed-time.Duration(s.cpus*float64(sampleEvery)))
+	cost := min(max(at(cpuUsed-a.cpuPaid, process), atShare), atFloor)
+	a.cpuPaid = min(a.cpuPaid+time.Duration(process*float64(cost)), cpuUsed)
+
+	if now-a.paid > sampleEvery { // a shorter delay, as by a late wake-up, does not cost the work its share
+		a.paid = now - worked
+	}
+	a.paid += cost
+	wait := a.paid - now
 	if u == Routine {
 		return max(wait, at(worked, routineShare*min(s.cpus, 1))-worked)
 	}
