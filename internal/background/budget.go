@@ -63,6 +63,7 @@ type Budget struct {
 	sampling  sync.Mutex
 	demand    func() Demand // guarded by sampling
 	sampledAt atomic.Int64  // a time.Duration
+	cpuUsed   atomic.Int64  // by all jobs, a time.Duration
 
 	mu         sync.Mutex
 	share      share
@@ -188,6 +189,14 @@ func (b *Budget) Cores() float64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.share.cores
+}
+
+// CPUUsed returns a running estimate of the jobs' CPU time. It leaves out what they cause elsewhere, such as Go GC.
+func (b *Budget) CPUUsed() time.Duration {
+	if b == nil {
+		return 0
+	}
+	return time.Duration(b.cpuUsed.Load())
 }
 
 // HeldBack returns why work that somebody waits for has slept within the last second, or "" if none has.

@@ -77,6 +77,9 @@ func TestWhoWaits(t *testing.T) {
 				if waited > 0 != c.waits || waited != time.Duration(n.waited.Load()) {
 					t.Errorf("the job waited for %v, and %v were reported", waited, time.Duration(n.waited.Load()))
 				}
+				if used := n.CPUUsed(); used != time.Second {
+					t.Errorf("a second of work counts as %v", used)
+				}
 				if cause := n.HeldBack(); cause != "" != c.shown {
 					t.Errorf("the cause is %q", cause)
 				}

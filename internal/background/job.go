@@ -64,7 +64,9 @@ func (j *Job) Pause(ctx context.Context) error {
 	}
 	// Go has no CPU time of a goroutine. The process's leaves out throttling, and most of a wait on a quiet node.
 	cpuUsed := b.cfg.CPUUsed()
-	return j.pay(ctx, min(elapsed, cpuUsed-time.Duration(j.cpuUsed.Load())), cpuUsed)
+	worked := min(elapsed, cpuUsed-time.Duration(j.cpuUsed.Load()), chargeMax)
+	b.cpuUsed.Add(int64(worked))
+	return j.pay(ctx, worked, cpuUsed)
 }
 
 // Step is Pause for work on one record or key, which may cost less than a look at the clock.
@@ -90,14 +92,14 @@ func (j *Job) PauseRemote(ctx context.Context) error {
 	if j == nil {
 		return ctx.Err()
 	}
-	return j.pay(ctx, j.budget.now()-time.Duration(j.began.Load()), j.budget.cfg.CPUUsed())
+	return j.pay(ctx, min(j.budget.now()-time.Duration(j.began.Load()), chargeMax), j.budget.cfg.CPUUsed())
 }
 
 func (j *Job) pay(ctx context.Context, worked, cpuUsed time.Duration) error {
 	b := j.budget
 	defer j.Resume()
 	b.sample()
-	until := b.charge(min(worked, chargeMax), cpuUsed, j.urgency())
+	until := b.charge(worked, cpuUsed, j.urgency())
 	began := b.now()
 	if until <= began {
 		return ctx.Err()

@@ -19,8 +19,6 @@ const (
 	// spareShare is the share of its processors below which a leader can afford smaller batches. Under Kubernetes' load
 	// they cost up to a quarter of the throughput.
 	spareShare = 0.7
-	// heldBackShare is the least share of its processors that a store gives to background work which it holds back.
-	heldBackShare = 0.2
 )
 
 // resource is something of a store that can limit requests.
@@ -58,16 +56,15 @@ type pressure struct {
 	// saturatedFor is the number of reports below saturatedShare until the store no longer counts as saturated.
 	saturatedFor  int
 	reports       [pressureReports]utilization // the latest first
+	background    [pressureReports]float64     // the part of each report's CPU use that causes no pressure
 	busiestRegion raftid.GroupID               // by its worker's time in the latest report
 }
 
 func (p *pressure) observe(stats *statspb.StoreStats, busyShare float64) {
 	copy(p.reports[1:], p.reports[:])
 	p.reports[0] = utilizationOf(stats)
-	// Background work fills the processors up to the threshold of pressure, so moves would cause further moves.
-	if cpu := p.reports[0][cpuResource]; stats.HeldBack != "" && cpu < saturatedShare {
-		p.reports[0][cpuResource] = min(max(cpu-heldBackShare, 0), p.reports[1][cpuResource])
-	}
+	copy(p.background[1:], p.background[:])
+	p.background[0] = backgroundCPU(stats)
 	p.busiestRegion = raftid.GroupID(stats.BusiestRegion)
 	p.saturatedFor = max(p.saturatedFor-1, 0)
 	if p.latest() >= saturatedShare {
@@ -77,7 +74,26 @@ func (p *pressure) observe(stats *statspb.StoreStats, busyShare float64) {
 	if p.on {
 		threshold *= reliefPart
 	}
-	p.on = p.mean().highest() >= threshold
+	p.on = p.demand().highest() >= threshold
+}
+
+// backgroundCPU returns the share of its processors that a store has given to work which it holds back. Such work fills
+// them up to the threshold of pressure, so moves would otherwise cause further moves. On a saturated store, requests
+// queue whatever the cause.
+func backgroundCPU(stats *statspb.StoreStats) float64 {
+	if stats.HeldBack == "" || stats.Cpu >= saturatedShare {
+		return 0
+	}
+	return min(float64(stats.BackgroundCpu), stats.Cpu)
+}
+
+// demand is the mean utilization without background work.
+func (p *pressure) demand() utilization {
+	u := p.mean()
+	for _, share := range p.background {
+		u[cpuResource] -= share / pressureReports
+	}
+	return u
 }
 
 func (p *pressure) latest() float64 { return p.reports[0].highest() }
@@ -94,8 +110,8 @@ func (p *pressure) mean() (sum utilization) {
 
 // limit returns the resource that is used most, and how much.
 func (p *pressure) limit() (resource, float64) {
-	mean := p.mean()
-	return resource(slices.Index(mean[:], mean.highest())), mean.highest()
+	demand := p.demand()
+	return resource(slices.Index(demand[:], demand.highest())), demand.highest()
 }
 
 func (p *pressure) limitedBy(r resource) bool {

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -198,24 +199,29 @@ func TestBackgroundWorkCausesNoPressure(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		before, during float64
+		background     float32
 		heldBack       string
 		want           bool
 	}{
-		{"moves beside a light load", 0.35, 0.75, "cpu", false},
-		{"a repair beside it", 0.35, 0.9, "cpu", false},
-		{"moves that have relieved the store", 1, 0.6, "cpu", false},
-		{"moves beside a heavy load", 0.7, 0.9, "cpu", true},
-		{"a store that becomes saturated during moves", 0.35, 1, "delay", true},
-		{"a rising load without background work", 0.35, 0.75, "", true},
+		{"moves beside a light load", 0.35, 0.75, 0.25, "cpu", false},
+		{"a repair beside it", 0.35, 0.9, 0.5, "cpu", false},
+		{"moves that have relieved the store", 1, 0.6, 0.25, "cpu", false},
+		{"moves beside a heavy load", 0.7, 0.9, 0.2, "cpu", true},
+		{"a load that rises during moves", 0.35, 0.9, 0.2, "cpu", true},
+		{"a store that becomes saturated during moves", 0.35, 1, 0.5, "delay", true},
+		{"a rising load with its own flushes", 0.35, 0.65, 0.1, "", true},
 	} {
 		var p pressure
-		for _, stats := range []*statspb.StoreStats{{Cpu: c.before}, {Cpu: c.during, HeldBack: c.heldBack}} {
+		for _, stats := range []*statspb.StoreStats{{Cpu: c.before}, {Cpu: c.during, BackgroundCpu: c.background, HeldBack: c.heldBack}} {
 			for range pressureReports {
 				p.observe(stats, DefaultPolicy().BusyShare)
 			}
 		}
 		if p.on != c.want {
 			t.Errorf("%s: pressure is %t", c.name, p.on)
+		}
+		if shown := p.mean()[cpuResource]; math.Abs(shown-c.during) > 1e-9 {
+			t.Errorf("%s: the status shows a CPU use of %g", c.name, shown)
 		}
 	}
 }

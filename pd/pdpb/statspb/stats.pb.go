@@ -275,7 +275,8 @@ type StoreStats struct {
 	WorkerBusy    float32 `protobuf:"fixed32,17,opt,name=worker_busy,json=workerBusy,proto3" json:"worker_busy,omitempty"` // the share of the time that busiest_region had a worker
 	BusiestRegion uint64  `protobuf:"varint,18,opt,name=busiest_region,json=busiestRegion,proto3" json:"busiest_region,omitempty"`
 	// Why the store's budget for background work has just held work back, if it has.
-	HeldBack      string `protobuf:"bytes,19,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`
+	HeldBack      string  `protobuf:"bytes,19,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`
+	BackgroundCpu float32 `protobuf:"fixed32,20,opt,name=background_cpu,json=backgroundCpu,proto3" json:"background_cpu,omitempty"` // the part of cpu that was charged to that budget
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -441,6 +442,13 @@ func (x *StoreStats) GetHeldBack() string {
 		return x.HeldBack
 	}
 	return ""
+}
+
+func (x *StoreStats) GetBackgroundCpu() float32 {
+	if x != nil {
+		return x.BackgroundCpu
+	}
+	return 0
 }
 
 // ClientDemand is what a store's gateway has served since the last response, per second.
@@ -766,7 +774,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\aBLOCKED\x10\x01\x12\b\n" +
 	"\x04SLOW\x10\x02\x12\x10\n" +
 	"\fLONG_TIMEOUT\x10\x03\x12\f\n" +
-	"\bDECLARED\x10\x04\"\x99\x06\n" +
+	"\bDECLARED\x10\x04\"\xc0\x06\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
@@ -792,7 +800,8 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\vworker_busy\x18\x11 \x01(\x02R\n" +
 	"workerBusy\x12%\n" +
 	"\x0ebusiest_region\x18\x12 \x01(\x04R\rbusiestRegion\x12\x1b\n" +
-	"\theld_back\x18\x13 \x01(\tR\bheldBack\x1aA\n" +
+	"\theld_back\x18\x13 \x01(\tR\bheldBack\x12%\n" +
+	"\x0ebackground_cpu\x18\x14 \x01(\x02R\rbackgroundCpu\x1aA\n" +
 	"\x13DeferredWritesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"S\n" +

@@ -23,12 +23,13 @@ type Load struct {
 
 	mu           sync.Mutex
 	sampled, cpu time.Duration  // when the process's CPU time was last read, and its value
+	background   time.Duration  // the part of it that background work had used
 	served       gateway.Served // at that time
 }
 
 func newLoad(cfg *Config, client *regionclient.Client, disk *Disk, standing *Standing) *Load {
 	return &Load{
-		cfg: cfg, standing: standing, client: client, disk: disk, origin: time.Now(), cpu: cfg.CPUUsed(),
+		cfg: cfg, standing: standing, client: client, disk: disk, origin: time.Now(), cpu: cfg.CPUUsed(), background: cfg.Budget.CPUUsed(),
 		reporter: host.Reporter{Host: cfg.Host, Sizer: cfg.Engine, Keys: cfg.Engine.Counts(), Interval: cfg.StatsInterval},
 	}
 }
@@ -37,7 +38,7 @@ func newLoad(cfg *Config, client *regionclient.Client, disk *Disk, standing *Sta
 func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.StoreStats, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, cpu := time.Since(s.origin), s.cfg.CPUUsed()
+	now, cpu, background := time.Since(s.origin), s.cfg.CPUUsed(), s.cfg.Budget.CPUUsed()
 	stats, err := s.reporter.Stats(req, now)
 	if err != nil {
 		return nil, err
@@ -46,7 +47,8 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 	stats.DiskUsed, stats.DiskCapacity = s.cfg.Space.Status().ForScheduler()
 	stats.RefusesCopies = s.cfg.Space.Data.RefusesCopies(time.Now())
 	stats.LogicalBytes, stats.QuotaBytes = uint64(max(s.disk.DBSize(), 0)), uint64(max(s.cfg.QuotaBytes, 0))
-	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / s.cfg.CPUs()
+	capacity := float64(max(now-s.sampled, 1)) * s.cfg.CPUs()
+	stats.Cpu, stats.BackgroundCpu = float64(cpu-s.cpu)/capacity, float32(float64(background-s.background)/capacity)
 	elapsed, served := max(now-s.sampled, s.cfg.StatsInterval/2), s.cfg.Served()
 	reportUtilization(stats, s.cfg, elapsed)
 	stats.DeferredWrites = placement.Rates(s.cfg.Deferred(), elapsed)
@@ -55,7 +57,7 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 		WatchResponses: float32(float64(served.WatchResponses-s.served.WatchResponses) / elapsed.Seconds()),
 	}
 	stats.LastChoice, stats.HeldBack = s.standing.report(), string(s.cfg.Budget.HeldBack())
-	s.sampled, s.cpu, s.served = now, cpu, served
+	s.sampled, s.cpu, s.background, s.served = now, cpu, background, served
 	return stats, nil
 }
 
