@@ -1,6 +1,9 @@
 package background
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 const (
 	// busy is the use of its CPUs above which a node's requests queue noticeably.
@@ -150,7 +153,8 @@ func (s *share) limits(u Urgency) (most, least, process float64) {
 	case u == Repair && s.cause == Disk:
 		return repairFloor / floor * most, repairFloor / floor * least, saturated * s.cpus
 	case u == Repair:
-		return s.cpus, repairFloor * s.cpus, saturated * s.cpus
+		// A slice that has waited for a peer seems longer than it was, so only the process's CPU time counts.
+		return math.Inf(1), repairFloor * s.cpus, saturated * s.cpus
 	case s.utilization > saturated:
 		return saturatedFactor * most, saturatedFactor * least, busy * s.cpus
 	}

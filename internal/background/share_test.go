@@ -89,6 +89,17 @@ func TestShareSettles(t *testing.T) {
 	}
 }
 
+func TestRepairIsNotChargedTwice(t *testing.T) {
+	// Two copies run side by side, and each takes the other's CPU time for its own.
+	s := newShare(0.25, 0)
+	var now, cpuUsed time.Duration
+	for range 1000 {
+		cpuUsed += slice
+		now += max(s.charge(now, 2*slice, cpuUsed, Repair), 0)
+	}
+	checkCores(t, "the repair", cpuUsed.Seconds()/now.Seconds(), saturated*0.25)
+}
+
 func TestShareFallsQuicklyAndRisesSlowly(t *testing.T) {
 	m := newModel(1, 0, Planned)
 	if got := m.run(time.Second); got > 0.3 {
