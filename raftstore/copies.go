@@ -19,14 +19,14 @@ type Copy struct {
 	Blocks bool
 }
 
-// Copies returns the snapshots in progress. Of the outgoing ones that await a slot, it has those that a quorum needs.
+// Copies returns the snapshots in progress, and the outgoing ones that await a slot.
 func (s *Store) Copies() []Copy {
 	copies := s.copies.all()
 	s.out.Lock()
 	defer s.out.Unlock()
 	for id, w := range s.out.waiting {
 		if time.Since(w.asked) <= s.out.patience {
-			copies = append(copies, Copy{Group: id, Blocks: true})
+			copies = append(copies, Copy{Group: id, Blocks: w.lacksQuorum})
 		}
 	}
 	return copies

@@ -13,18 +13,19 @@ type copySlots struct {
 	free int
 	// patience is how long a group keeps its place without asking again.
 	patience time.Duration
-	// waiting are the groups without a quorum that have been refused.
+	// waiting are the groups that have been refused. Only those without a quorum keep a place.
 	waiting map[raftid.GroupID]waitingCopy
 }
 
 type waitingCopy struct {
-	bytes uint64
-	asked time.Time
+	lacksQuorum bool
+	bytes       uint64
+	asked       time.Time
 }
 
 // acquire reports whether a group may send a snapshot now. A group that waits keeps the size with which it first asked.
 func (c *copySlots) acquire(group raftid.GroupID, lacksQuorum bool, bytes uint64, now time.Time) bool {
-	if own, waits := c.waiting[group]; waits {
+	if own := c.waiting[group]; own.lacksQuorum {
 		bytes = own.bytes
 	}
 	delete(c.waiting, group)
@@ -32,9 +33,7 @@ func (c *copySlots) acquire(group raftid.GroupID, lacksQuorum bool, bytes uint64
 		c.free--
 		return true
 	}
-	if lacksQuorum {
-		c.waiting[group] = waitingCopy{bytes, now}
-	}
+	c.waiting[group] = waitingCopy{lacksQuorum, bytes, now}
 	return false
 }
 
@@ -44,7 +43,7 @@ func (c *copySlots) ahead(lacksQuorum bool, bytes uint64, now time.Time) (groups
 		switch {
 		case now.Sub(w.asked) > c.patience:
 			delete(c.waiting, id)
-		case !lacksQuorum || w.bytes < bytes:
+		case w.lacksQuorum && (!lacksQuorum || w.bytes < bytes):
 			groups++
 		}
 	}

@@ -40,3 +40,14 @@ func TestGroupThatHasStoppedAskingHoldsNoSlot(t *testing.T) {
 		t.Error("a free slot is kept for a group that no longer asks")
 	}
 }
+
+func TestEveryCopyThatAwaitsASlotIsListed(t *testing.T) {
+	var s Store
+	s.out.copySlots = copySlots{patience: time.Hour, waiting: map[raftid.GroupID]waitingCopy{}}
+	s.out.acquire(1, false, 0, time.Now())
+	s.out.acquire(2, true, 1, time.Now())
+	copies := s.Copies()
+	if len(copies) != 2 || !slices.Contains(copies, Copy{Group: 1}) || !slices.Contains(copies, Copy{Group: 2, Blocks: true}) {
+		t.Errorf("the copies are %+v", copies)
+	}
+}

@@ -30,10 +30,10 @@ const copyPatienceTicks = 3
 func (s *Store) acquireSnapshot(g *Group) bool {
 	lacksQuorum := waitsForCopy(g)
 	s.out.Lock()
-	_, waits := s.out.waiting[g.cfg.ID]
+	sized := s.out.waiting[g.cfg.ID].lacksQuorum
 	s.out.Unlock()
 	var size uint64
-	if lacksQuorum && !waits && g.cfg.StateBytes != nil {
+	if lacksQuorum && !sized && g.cfg.StateBytes != nil {
 		size = g.cfg.StateBytes() // it may read the disk
 	}
 	s.out.Lock()

@@ -63,7 +63,6 @@ type Budget struct {
 	sampling  sync.Mutex
 	demand    func() Demand // guarded by sampling
 	sampledAt atomic.Int64  // a time.Duration
-	cpuUsed   atomic.Int64  // by all jobs, a time.Duration
 
 	mu         sync.Mutex
 	share      share
@@ -71,6 +70,7 @@ type Budget struct {
 	quietAt    time.Duration
 	changed    chan struct{} // is closed when a sleeping job may have become urgent
 	heldUntil  time.Duration // the end of the last wait of work that was not routine
+	cpuUsed    time.Duration // see CPUUsed
 }
 
 // New returns a budget that holds nothing back until Follow is called.
@@ -146,11 +146,14 @@ func (b *Budget) sample() {
 	b.lastDemand = demand
 }
 
-// charge pays for a slice, and returns when its job may go on.
-func (b *Budget) charge(worked, cpuUsed time.Duration, u Urgency) (until time.Duration) {
+// charge pays for a slice, of which this node has done the part local. It returns when the job may go on.
+func (b *Budget) charge(worked, local, cpuUsed time.Duration, u Urgency) (until time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now, least := b.now(), b.lastDemand.Urgency
+	if u == Planned || u == Repair || u == Routine && now-b.heldUntil < quietAfter {
+		b.cpuUsed += local
+	}
 	if u == Urgent || least == Urgent || now >= b.quietAt {
 		return now
 	}
@@ -191,12 +194,25 @@ func (b *Budget) Cores() float64 {
 	return b.share.cores
 }
 
-// CPUUsed returns a running estimate of the jobs' CPU time. It leaves out what they cause elsewhere, such as Go GC.
+// CPUUsed returns a running estimate of the CPU time that is not for clients: that of planned work and repairs, and of
+// routine work while those are held back. It leaves out what they cause elsewhere, such as Go GC.
 func (b *Budget) CPUUsed() time.Duration {
 	if b == nil {
 		return 0
 	}
-	return time.Duration(b.cpuUsed.Load())
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.cpuUsed
+}
+
+// Urgency returns the least urgency of the node's work, as of the last sample.
+func (b *Budget) Urgency() Urgency {
+	if b == nil {
+		return Routine
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.lastDemand.Urgency
 }
 
 // HeldBack returns why work that somebody waits for has slept within the last second, or "" if none has.

@@ -77,9 +77,6 @@ func TestWhoWaits(t *testing.T) {
 				if waited > 0 != c.waits || waited != time.Duration(n.waited.Load()) {
 					t.Errorf("the job waited for %v, and %v were reported", waited, time.Duration(n.waited.Load()))
 				}
-				if used := n.CPUUsed(); used != time.Second {
-					t.Errorf("a second of work counts as %v", used)
-				}
 				if cause := n.HeldBack(); cause != "" != c.shown {
 					t.Errorf("the cause is %q", cause)
 				}
@@ -126,7 +123,35 @@ func TestJobsShareOneBudget(t *testing.T) {
 	checkCores(t, "four jobs during a repair", 4/finish(4, Repair).Seconds(), repairFloor)
 }
 
-func TestRepairDoesNotWaitForOtherWork(t *testing.T) {
+func TestCPUUsedLeavesOutWorkForClients(t *testing.T) {
+	for u, want := range map[Urgency]time.Duration{Routine: 0, Planned: time.Second, Repair: time.Second, Urgent: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNode()
+			n.writing.Store(true)
+			n.work(t, n.begin(u))
+			if got := n.CPUUsed(); got != want {
+				t.Errorf("a second of work of the urgency %d counts as %v, want %v", u, got, want)
+			}
+		})
+	}
+}
+
+func TestCPUUsedHasTheLocalPartOfARemoteStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode()
+		j := n.begin(Planned)
+		time.Sleep(2 * slice)
+		n.cpuUsed.Add(int64(slice))
+		if err := j.PauseRemote(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if got := n.CPUUsed(); got != slice {
+			t.Errorf("the step counts as %v, want %v", got, slice)
+		}
+	})
+}
+
+func TestRepairDoesNotWaitForLessUrgentWork(t *testing.T) {
 	for _, other := range []Urgency{Routine, Planned} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newNode()

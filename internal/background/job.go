@@ -57,16 +57,10 @@ func (j *Job) Pause(ctx context.Context) error {
 	if j == nil {
 		return ctx.Err()
 	}
-	b := j.budget
-	elapsed := b.now() - time.Duration(j.began.Load())
-	if elapsed < slice {
+	if j.elapsed() < slice {
 		return ctx.Err()
 	}
-	// Go has no CPU time of a goroutine. The process's leaves out throttling, and most of a wait on a quiet node.
-	cpuUsed := b.cfg.CPUUsed()
-	worked := min(elapsed, cpuUsed-time.Duration(j.cpuUsed.Load()), chargeMax)
-	b.cpuUsed.Add(int64(worked))
-	return j.pay(ctx, worked, cpuUsed)
+	return j.pay(ctx, 0)
 }
 
 // Step is Pause for work on one record or key, which may cost less than a look at the clock.
@@ -84,7 +78,7 @@ func (j *Job) Step(ctx context.Context, bytes int) error {
 // MustYield reports whether the job has used its slice while work is held back. A job that cannot pause where it is
 // should then end its batch.
 func (j *Job) MustYield() bool {
-	return j != nil && j.budget.now()-time.Duration(j.began.Load()) >= slice && j.HeldBack() != ""
+	return j != nil && j.elapsed() >= slice && j.HeldBack() != ""
 }
 
 // PauseRemote is Pause after a step that another node may have done. All of its time counts.
@@ -92,14 +86,20 @@ func (j *Job) PauseRemote(ctx context.Context) error {
 	if j == nil {
 		return ctx.Err()
 	}
-	return j.pay(ctx, min(j.budget.now()-time.Duration(j.began.Load()), chargeMax), j.budget.cfg.CPUUsed())
+	return j.pay(ctx, j.elapsed())
 }
 
-func (j *Job) pay(ctx context.Context, worked, cpuUsed time.Duration) error {
+func (j *Job) elapsed() time.Duration { return j.budget.now() - time.Duration(j.began.Load()) }
+
+// pay ends a slice, which costs its CPU time on this node, or atLeast.
+func (j *Job) pay(ctx context.Context, atLeast time.Duration) error {
 	b := j.budget
 	defer j.Resume()
+	// Go has no CPU time of a goroutine. The process's leaves out throttling, and most of a wait on a quiet node.
+	cpuUsed := b.cfg.CPUUsed()
+	local := min(j.elapsed(), cpuUsed-time.Duration(j.cpuUsed.Load()), chargeMax)
 	b.sample()
-	until := b.charge(worked, cpuUsed, j.urgency())
+	until := b.charge(max(local, min(atLeast, chargeMax)), local, cpuUsed, j.urgency())
 	began := b.now()
 	if until <= began {
 		return ctx.Err()

@@ -89,7 +89,7 @@ type account struct {
 type share struct {
 	cpus  float64
 	cores float64 // that all background work may use together
-	// Repairs have their own account, because the slices of other work cost much longer waits.
+	// Repairs have their own account, because the slices of less urgent work cost much longer waits.
 	repairs, others account
 	seen            signals
 	// utilization is a moving average of the part of its CPUs that the process uses. cpuSampled is its CPU time at the last sample.

@@ -31,10 +31,16 @@ func (e *Engine) PrepareFlush() error {
 	return err
 }
 
-// flushIfLarge flushes a large memtable within the background budget. It first waits for the compaction of a deep LSM level 0
-// while the budget holds that back, because a few more flushes would make it urgent.
+// awaitsCompaction reports whether a move should wait for the compaction of a deep LSM level 0. The budget holds that
+// back, and a few more flushes would make it urgent. A repair's duration matters more.
+func (e *Engine) awaitsCompaction() bool {
+	return e.backlog.sublevels.Load() >= l0SublevelsBacklog && e.backlog.compactionUrgency() != background.Urgent &&
+		e.o.Budget.HeldBack() != "" && e.o.Budget.Urgency() < background.Repair
+}
+
+// flushIfLarge flushes a large memtable within the background budget.
 func (e *Engine) flushIfLarge() (flushed bool, _ error) {
-	for e.backlog.sublevels.Load() >= l0SublevelsBacklog && e.backlog.compactionUrgency() != background.Urgent && e.o.Budget.HeldBack() != "" {
+	for e.awaitsCompaction() {
 		if err := e.Reclaimer.pause(context.Background()); err != nil {
 			return false, err
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -64,6 +65,29 @@ func TestUrgencyOfFlushesAndCompactions(t *testing.T) {
 		if flushes, compactions := b.flushUrgency(), b.compactionUrgency(); flushes != c.flushes || compactions != c.compactions {
 			t.Errorf("%s: flushes have the urgency %d, and LSM compactions %d", c.name, flushes, compactions)
 		}
+	}
+}
+
+func TestOnlyPlannedMovesWaitForLevel0(t *testing.T) {
+	for node, want := range map[background.Urgency]bool{background.Planned: true, background.Repair: false} {
+		synctest.Test(t, func(t *testing.T) {
+			began, revision := time.Now(), int64(0)
+			budget := background.New(background.Config{CPUs: func() float64 { return 1 }, CPUUsed: func() time.Duration { return time.Since(began) }})
+			budget.Follow(func() background.Demand {
+				revision++
+				return background.Demand{Revision: revision, Urgency: node}
+			})
+			for job := budget.Begin("copy"); budget.HeldBack() == ""; {
+				time.Sleep(time.Millisecond)
+				succeed(t, job.Pause(t.Context()))
+			}
+			e := &Engine{o: Options{Budget: budget}}
+			e.backlog.pressing = func() bool { return false }
+			e.backlog.sublevels.Store(l0SublevelsBacklog)
+			if got := e.awaitsCompaction(); got != want {
+				t.Errorf("with the urgency %d, a copy waits: %t", node, got)
+			}
+		})
 	}
 }
 

@@ -77,11 +77,11 @@ func (p *pressure) observe(stats *statspb.StoreStats, busyShare float64) {
 	p.on = p.demand().highest() >= threshold
 }
 
-// backgroundCPU returns the share of its processors that a store has given to work which it holds back. Such work fills
+// backgroundCPU returns the share of its processors that a store has given to background work. Such work fills
 // them up to the threshold of pressure, so moves would otherwise cause further moves. On a saturated store, requests
 // queue whatever the cause.
 func backgroundCPU(stats *statspb.StoreStats) float64 {
-	if stats.HeldBack == "" || stats.Cpu >= saturatedShare {
+	if stats.Cpu >= saturatedShare {
 		return 0
 	}
 	return min(float64(stats.BackgroundCpu), stats.Cpu)

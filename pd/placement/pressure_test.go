@@ -200,19 +200,18 @@ func TestBackgroundWorkCausesNoPressure(t *testing.T) {
 		name           string
 		before, during float64
 		background     float32
-		heldBack       string
 		want           bool
 	}{
-		{"moves beside a light load", 0.35, 0.75, 0.25, "cpu", false},
-		{"a repair beside it", 0.35, 0.9, 0.5, "cpu", false},
-		{"moves that have relieved the store", 1, 0.6, 0.25, "cpu", false},
-		{"moves beside a heavy load", 0.7, 0.9, 0.2, "cpu", true},
-		{"a load that rises during moves", 0.35, 0.9, 0.2, "cpu", true},
-		{"a store that becomes saturated during moves", 0.35, 1, 0.5, "delay", true},
-		{"a rising load with its own flushes", 0.35, 0.65, 0.1, "", true},
+		{"moves beside a light load", 0.35, 0.75, 0.25, false},
+		{"a repair beside it", 0.35, 0.9, 0.5, false},
+		{"moves that have relieved the store", 1, 0.6, 0.25, false},
+		{"moves beside a heavy load", 0.7, 0.9, 0.2, true},
+		{"a load that rises during moves", 0.35, 0.9, 0.2, true},
+		{"a store that becomes saturated during moves", 0.35, 1, 0.5, true},
+		{"a rising load without background work", 0.35, 0.65, 0, true},
 	} {
 		var p pressure
-		for _, stats := range []*statspb.StoreStats{{Cpu: c.before}, {Cpu: c.during, BackgroundCpu: c.background, HeldBack: c.heldBack}} {
+		for _, stats := range []*statspb.StoreStats{{Cpu: c.before}, {Cpu: c.during, BackgroundCpu: c.background}} {
 			for range pressureReports {
 				p.observe(stats, DefaultPolicy().BusyShare)
 			}

@@ -276,7 +276,7 @@ type StoreStats struct {
 	BusiestRegion uint64  `protobuf:"varint,18,opt,name=busiest_region,json=busiestRegion,proto3" json:"busiest_region,omitempty"`
 	// Why the store's budget for background work has just held work back, if it has.
 	HeldBack      string  `protobuf:"bytes,19,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`
-	BackgroundCpu float32 `protobuf:"fixed32,20,opt,name=background_cpu,json=backgroundCpu,proto3" json:"background_cpu,omitempty"` // the part of cpu that was charged to that budget
+	BackgroundCpu float32 `protobuf:"fixed32,20,opt,name=background_cpu,json=backgroundCpu,proto3" json:"background_cpu,omitempty"` // the part of cpu that was for background work, and not for clients
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -62,6 +62,9 @@ func (s *Store) urgency() (u background.Urgency) {
 		if snapshot.Blocks {
 			return background.Urgent
 		}
+		if u == background.Repair && snapshot.To == 0 { // thousands may await a slot
+			continue
+		}
 		if i := slices.IndexFunc(regions, func(r pdpb.Descriptor) bool { return r.ID == snapshot.Group }); i >= 0 {
 			u = max(u, copyUrgency(&regions[i], snapshot.To, beforeLoss, c.Network.Standing))
 		}

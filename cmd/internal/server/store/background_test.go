@@ -26,7 +26,9 @@ func TestCopyUrgency(t *testing.T) {
 		{"a dead voter's successor", 3, 0, learner, standings{3: standing.Down}, background.Repair},
 		{"the successor of one of two removed voters", 3, 5, learner, nil, background.Repair},
 		{"a voter that catches up", 3, 0, 3, nil, background.Repair},
-		{"that, while another of five is down", 5, 0, 3, standings{2: standing.Down}, background.Repair},
+		{"that, while its copy awaits a slot", 3, 0, 0, standings{3: standing.CatchingUp}, background.Repair},
+		{"a move that awaits a slot", 3, 3, 0, nil, background.Planned},
+		{"a voter that catches up while another of five is down", 5, 0, 3, standings{2: standing.Down}, background.Repair},
 		{"that, while another of three is down", 3, 0, 3, standings{2: standing.Down}, background.Urgent},
 		{"two of three that catch up", 3, 0, 3, standings{2: standing.CatchingUp}, background.Urgent},
 	} {
