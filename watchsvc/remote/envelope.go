@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/klauspost/compress/s2"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/internal/raftid"
+	"braid/internal/scratch"
 	"braid/watchsvc/internal/keyset"
 	"braid/watchsvc/remote/remotepb"
 )
@@ -135,19 +135,15 @@ func updatesSize(updates []update) int {
 	return size
 }
 
-// compressBuffers holds *[]byte. A buffer is used only within one call of compress.
-var compressBuffers = sync.Pool{New: func() any { return new([]byte) }}
-
 // compress overwrites a response with its compressed form, unless that saves less than an eighth.
 func compress(data []byte) []byte {
 	if len(data) < compressMin || len(data) > compressMax {
 		return data
 	}
-	buf := compressBuffers.Get().(*[]byte)
-	defer compressBuffers.Put(buf)
-	*buf = slices.Grow((*buf)[:0], s2.MaxEncodedLen(len(data)))
+	buf := scratch.Get(s2.MaxEncodedLen(len(data)))
+	defer scratch.Put(buf)
 	//lint:ignore SA1019 Members of release 0.9 expect S2.
-	block := s2.Encode((*buf)[:cap(*buf)], data)
+	block := s2.Encode(*buf, data)
 	if len(block) > len(data)/8*7 {
 		return data
 	}

@@ -263,7 +263,7 @@ func TestProgressRequestsCostPollsAndOtherWritesDoNot(t *testing.T) {
 			t.Fatalf("progress is at revision %d, want %d", got, target)
 		}
 	}
-	// One eager poll for each request, and the lazy one that follows it.
+	// One poll for each request, and the lazy one that follows it.
 	if polls := c.polled.polls - before; polls > 2*requests {
 		t.Errorf("%d polls for %d progress requests", polls, requests)
 	}
@@ -371,7 +371,7 @@ func TestProgressCatchesUpWithALaterWatcher(t *testing.T) {
 		c.write(int(3*awaitedFor/hop), 'b')
 		lastProgress(t, w.stream)
 		w.stream.RequestProgress()
-		c.write(2, 'b') // the response to the eager poll is on its way
+		c.write(2, 'b') // the response to the poll is on its way
 		c.put('b')
 		c.applyAll()
 		err := w.stream.Watch(t.Context(), watchsvc.Request{Span: mvcc.Key([]byte(key))})

@@ -61,7 +61,7 @@ type segment struct {
 	// source feeds the segment; nil means a remote replica. It is written under Service.mu.
 	source     atomic.Pointer[replica]
 	watched    atomic.Bool
-	awaited    atomic.Bool // since eager last looked
+	awaited    atomic.Bool // since noticeAwaited last looked
 	needed     watermark   // by progress requests
 	leaderless atomic.Bool // as the remote source reported, or the region cannot be reached
 	floor      watermark   // the highest GC threshold that other sources reported
