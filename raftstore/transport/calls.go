@@ -181,7 +181,9 @@ func (q *callQueue) start(c *call) error {
 	q.queued = append(q.queued, c)
 	q.open[c.id] = c
 	if c.lingers {
-		if c.started = time.Now(); q.linger.hold(c.started, q.some) && q.bytes < batchBytes {
+		c.started = time.Now()
+		held := q.linger.hold(c.started, q.some)
+		if held && q.bytes < batchBytes {
 			return nil
 		}
 	}

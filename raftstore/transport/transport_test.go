@@ -553,7 +553,8 @@ func TestOneWay(t *testing.T) {
 	// Store 2 soon closes its unanswered streams, so deliver the frames as they would.
 	before := count(KindRaft)
 	nodes[0].peer(2).heard()
-	if nodes[0].peer(2).deliver(KindRaft, cursor.Pieces{}); count(KindRaft) > before {
+	nodes[0].peer(2).deliver(KindRaft, cursor.Pieces{})
+	if count(KindRaft) > before {
 		t.Error("raft is heard from a store that cannot be reached")
 	}
 	if _, err := nodes[0].Call(t.Context(), 2, 1, nil); !errors.Is(err, ErrUnavailable) {
