@@ -65,24 +65,33 @@ func TestAllocatedCopiesOfAValue(t *testing.T) {
 	c.start(c.nodes...)
 	c.nodes[0].put("key", "")
 	leader, follower := c.awaitLeadersTogether(), c.replicaOf("key", false)
-	ctx, put := within(t), &pb.PutRequest{Key: []byte("key"), Value: make([]byte, 320<<10)}
-	if _, err := rand.Read(put.Value); err != nil { // it must not compress
+	ctx, value := within(t), make([]byte, 320<<10)
+	if _, err := rand.Read(value); err != nil { // it must not compress
 		t.Fatal(err)
 	}
-	send := func(kv pb.KVClient) error {
-		_, err := kv.Put(ctx, put)
-		for _, n := range c.nodes {
-			n.get("absent") // waits until the member has applied the put
-		}
-		return err
+	allocatedBy := func(node *testNode, runs int, value []byte) float64 {
+		return leastAllocated(t, runs, dialFixedWindows(t, node.cfg.ListenClientURLs[0].Host), func(kv pb.KVClient) error {
+			_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("key"), Value: value})
+			for _, n := range c.nodes {
+				n.get("absent") // waits until the member has applied the put
+			}
+			return err
+		}).bytes
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // which would empty the pools
 	// The gateway decodes the request, and each member's log has the entry. A leader decodes a forwarded request again.
 	for node, copies := range map[*testNode]float64{leader: 4, follower: 5} {
-		got := leastAllocated(t, 10, dialFixedWindows(t, node.cfg.ListenClientURLs[0].Host), send).bytes / float64(len(put.Value))
-		t.Logf("%.1f copies, of which %v are needed", got, copies)
-		if got >= copies+1 {
-			t.Error("there is a needless copy")
+		empty := allocatedBy(node, 100, nil)
+		// Messages refer to a large entry. They have a copy of a small one, in buffers that grow.
+		for _, v := range []struct {
+			bytes, runs int
+			limit       float64
+		}{{len(value), 10, copies + 1}, {3000, 100, copies + 7}} {
+			got := (allocatedBy(node, v.runs, value[:v.bytes]) - empty) / float64(v.bytes)
+			t.Logf("%.1f copies of %d bytes", got, v.bytes)
+			if got >= v.limit {
+				t.Errorf("there must be fewer than %v", v.limit)
+			}
 		}
 	}
 }
