@@ -178,7 +178,11 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 		used := utilizationFrom(s.Utilization)
 		out.Stores = append(out.Stores, store{newMemberJSON(s.Id, n[s.Id]), s.Zone, s.State, s.DiskShare, s.Bytes, s.Leaders, s.ReplicaLoad, s.LeaderLoad,
 			copying.IncomingFrom(s.Incoming), s.ClientLoad, used})
-		row := []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), humanize.IBytes(s.Bytes),
+		disk := "-"
+		if s.DiskShare > 0 {
+			disk = fmt.Sprintf("%.0f%%", 100*s.DiskShare)
+		}
+		row := []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, disk, humanize.IBytes(s.Bytes),
 			fmt.Sprint(s.Leaders), fmt.Sprintf("%.0f/s", s.ReplicaLoad), fmt.Sprintf("%.0f/s", s.LeaderLoad)}
 		if st.Progress != nil {
 			row = append(row, incomingColumns(s.Incoming)...)

@@ -28,7 +28,7 @@ func TestSchedulerOutput(t *testing.T) {
 		{operators, "", "region 7 move n1 to n2 repair 3s copying data the scheduler is paused"},
 		{operators, "json", `"kind": "move", "region": 7, "fromStore": 1, "fromStoreHex": "1", "fromStoreName": "n1", "toStore": 2`},
 		{status, "", "n1 a lost 50% 1.0 MiB 2 30/s 10/s - - - n2"},
-		{status, "", "0/s 0/s 70/s disk:75% true"},
+		{status, "", "n2 - - 0 B 0 0/s 0/s 70/s disk:75% true"},
 		{status, "json", `"utilization": { "cpu": 0.5, "disk": 0.75, "link": 0.25, "worker": 0, "underPressure": true }`},
 		{status, "json", `"clientLoad": 70`},
 		{status, "", `900 requests/s and is not split because of a single hot key: "k"`},

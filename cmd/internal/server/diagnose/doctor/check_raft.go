@@ -28,6 +28,13 @@ func (c *Cluster) membership() (findings []Finding) {
 			f.Code, f.Summary = "node-down", f.Node+" is missing from this generation"
 			f.Evidence = []string{"a node of another generation was seen at its peer URL"}
 			f.Next[0].Advice = "Resolve two-generations first. The log on " + f.Node + " shows how it was started."
+		case m.Report == nil && !c.up[m.Id] && m.State == "unstarted":
+			f.Code, f.Summary = "node-down", f.Node+" has been added, but has not started"
+			f.Evidence = []string{"its peer URL is " + Printable(strings.Join(m.PeerUrls, ","))}
+			f.Next = []Step{
+				{"Start a node with that peer URL and --join, on an empty data directory. If one has been started, read its log.", f.Next[0].Command},
+				{"Or go on without it.", "braid store remove " + c.memberArgument(m)},
+			}
 		case m.Report == nil && !c.up[m.Id]:
 			replicas := 0
 			for _, g := range c.Regions {

@@ -284,6 +284,17 @@ func TestFindings(t *testing.T) {
 	}
 }
 
+func TestMemberThatNeverStartedIsNotReplaced(t *testing.T) {
+	for state, want := range map[string]string{"unstarted": "--join", "voter": "braid store replace"} {
+		s := healthy()
+		s.kill(5)
+		s.Members[4].State = state
+		if steps := fmt.Sprint(Diagnose(s.Survey).Findings[0].Next); !strings.Contains(steps, want) {
+			t.Errorf("the steps for a member in the state %s lack %q: %s", state, want, steps)
+		}
+	}
+}
+
 func TestKeysSurviveTheShell(t *testing.T) {
 	for _, key := range []string{"/a/b", "a b", "it's", "$(echo x)", "`echo x`; echo y", "a\nb", "\x1b[2J", "--help", "0x41", "a,b", `a\`, "*", "~", `"`, "\xff\u202e"} {
 		s := healthy()
