@@ -55,7 +55,8 @@ func (s *Store) urgency() (u background.Urgency) {
 	if slices.ContainsFunc(regions, repairing) {
 		u = background.Repair
 	}
-	if c.Host.Discarding() && slices.ContainsFunc(regions, s.lacksReplica) { // it may be waiting for the span (X3)
+	missing := func(r pdpb.Descriptor) bool { return isMissingVoter(&r, c.Peers.Self, c.Host.Get(r.ID) != nil) }
+	if c.Host.Discarding() && slices.ContainsFunc(regions, missing) { // it may be waiting for the span (X3)
 		u = background.Repair
 	}
 	for _, snapshot := range c.Raft.Copies() {
@@ -72,9 +73,10 @@ func (s *Store) urgency() (u background.Urgency) {
 	return u
 }
 
-func (s *Store) lacksReplica(region pdpb.Descriptor) bool {
-	_, placed := region.PeerOn(s.cfg.Peers.Self)
-	return placed && s.cfg.Host.Get(region.ID) == nil
+// isMissingVoter leaves out learners, since a planned move can bring a region back to a store that has just given it up.
+func isMissingVoter(region *pdpb.Descriptor, store raftid.StoreID, hosted bool) bool {
+	peer, placed := region.PeerOn(store)
+	return placed && peer.Role != pdpb.Learner && !hosted
 }
 
 // votersBeforeLoss returns the voters below which a region may have lost some. If every removed member has a finished
