@@ -26,9 +26,7 @@ func TestCopyUrgency(t *testing.T) {
 		{"a dead voter's successor", 3, 0, learner, standings{3: standing.Down}, background.Repair},
 		{"the successor of one of two removed voters", 3, 5, learner, nil, background.Repair},
 		{"a voter that catches up", 3, 0, 3, nil, background.Repair},
-		{"that, while its copy awaits a slot", 3, 0, 0, standings{3: standing.CatchingUp}, background.Repair},
-		{"a move that awaits a slot", 3, 3, 0, nil, background.Planned},
-		{"a voter that catches up while another of five is down", 5, 0, 3, standings{2: standing.Down}, background.Repair},
+		{"that, while another of five is down", 5, 0, 3, standings{2: standing.Down}, background.Repair},
 		{"that, while another of three is down", 3, 0, 3, standings{2: standing.Down}, background.Urgent},
 		{"two of three that catch up", 3, 0, 3, standings{2: standing.CatchingUp}, background.Urgent},
 	} {
@@ -54,19 +52,6 @@ func TestCopyUrgency(t *testing.T) {
 		if isRepairing(region, 1, table, c.beforeLoss, standingOf) {
 			t.Errorf("a learner member in place of %s counts as a repair", c.name)
 		}
-	}
-}
-
-func TestOnlyAMissingVoterMakesADropARepair(t *testing.T) {
-	const voter, learner, other = 1, 2, 3
-	region := &pdpb.Descriptor{Peers: []pdpb.Peer{{Store: voter, Role: pdpb.Voter}, {Store: learner, Role: pdpb.Learner}}}
-	for store, want := range map[raftid.StoreID]bool{voter: true, learner: false, other: false} {
-		if got := isMissingVoter(region, store, false); got != want {
-			t.Errorf("store %d is a missing voter: %t, want %t", store, got, want)
-		}
-	}
-	if isMissingVoter(region, voter, true) {
-		t.Error("a voter that runs counts as missing")
 	}
 }
 

@@ -21,6 +21,7 @@ func readLog(node string) Step {
 
 func (c *Cluster) membership() (findings []Finding) {
 	rivals := c.rivals()
+	changeable := !slices.ContainsFunc(c.groups, func(g *doctorpb.Group) bool { return !c.HasQuorum(g) })
 	for _, m := range c.members {
 		f := Finding{Severity: Warning, Area: Raft, Node: name(m), Next: []Step{readLog(name(m))}}
 		switch {
@@ -31,9 +32,9 @@ func (c *Cluster) membership() (findings []Finding) {
 		case m.Report == nil && !c.up[m.Id] && m.State == "unstarted":
 			f.Code, f.Summary = "node-down", f.Node+" has been added, but has not started"
 			f.Evidence = []string{"its peer URL is " + Printable(strings.Join(m.PeerUrls, ","))}
-			f.Next = []Step{
-				{"Start a node with that peer URL and --join, on an empty data directory. If one has been started, read its log.", f.Next[0].Command},
-				{"Or go on without it.", "braid store remove " + c.memberArgument(m)},
+			f.Next[0].Advice = "Start a node with that peer URL and --join. If one has been started, read its log, and restart it on its data directory."
+			if changeable {
+				f.Next = append(f.Next, Step{"Or go on without it.", "braid store remove " + c.memberArgument(m)})
 			}
 		case m.Report == nil && !c.up[m.Id]:
 			replicas := 0
@@ -48,7 +49,7 @@ func (c *Cluster) membership() (findings []Finding) {
 				f.Evidence[0] = "no reporting node has heard from it since " + since.Format(time.RFC3339)
 			}
 			f.Next[0].Advice = "Find out on " + f.Node + " why it is not running, and start it."
-			if !slices.ContainsFunc(c.groups, func(g *doctorpb.Group) bool { return !c.HasQuorum(g) }) {
+			if changeable {
 				f.Next = append(f.Next, Step{"Only if it is gone for good, let a new machine take its place.", "braid store replace " + c.memberArgument(m)},
 					Step{"Or go on without it.", "braid store remove " + c.memberArgument(m)})
 			}

@@ -289,8 +289,9 @@ func TestMemberThatNeverStartedIsNotReplaced(t *testing.T) {
 		s := healthy()
 		s.kill(5)
 		s.Members[4].State = state
-		if steps := fmt.Sprint(Diagnose(s.Survey).Findings[0].Next); !strings.Contains(steps, want) {
-			t.Errorf("the steps for a member in the state %s lack %q: %s", state, want, steps)
+		steps := fmt.Sprint(Diagnose(s.Survey).Findings[0].Next)
+		if !strings.Contains(steps, want) || strings.Contains(steps, "--join") == strings.Contains(steps, "store replace") {
+			t.Errorf("the steps for a member in the state %s should name only %q: %s", state, want, steps)
 		}
 	}
 }
