@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"braid/internal/raftid"
+	"braid/raftstore/standing"
 )
 
 // Copy is a snapshot that a store sends, receives or installs, or for which it awaits a slot.
@@ -19,22 +20,31 @@ type Copy struct {
 	Blocks bool
 }
 
-// Copies returns the snapshots in progress, and the outgoing ones that await a slot.
+// Copies returns the snapshots in progress, and the outgoing ones that await a slot and that a voter needs.
 func (s *Store) Copies() []Copy {
 	copies := s.copies.all()
 	s.out.Lock()
 	defer s.out.Unlock()
 	for id, w := range s.out.waiting {
 		if time.Since(w.asked) <= s.out.patience {
-			copies = append(copies, Copy{Group: id, Blocks: w.lacksQuorum})
+			copies = append(copies, Copy{Group: id, Blocks: w.need == forQuorum})
 		}
 	}
 	return copies
 }
 
-// waitsForCopy is called by the group's owner.
-func waitsForCopy(g *Group) bool {
-	return g.state != raft.StateLeader || g.voterStandingsAtLeader().WaitsForCopy()
+// needOfCopy is called by the group's owner.
+func needOfCopy(g *Group) copyNeed {
+	if g.state != raft.StateLeader {
+		return forQuorum
+	}
+	switch voters := g.voterStandingsAtLeader(); {
+	case voters.WaitsForCopy():
+		return forQuorum
+	case slices.ContainsFunc(voters, func(v standing.Voter) bool { return v.NeedsCopy }):
+		return forVoter
+	}
+	return forLearner
 }
 
 // copyList is ready for concurrent use as the zero value.

@@ -13,27 +13,38 @@ type copySlots struct {
 	free int
 	// patience is how long a group keeps its place without asking again.
 	patience time.Duration
-	// waiting are the groups that have been refused. Only those without a quorum keep a place.
+	// waiting are the groups that have been refused a copy for a voter. Only those without a quorum keep a place.
 	waiting map[raftid.GroupID]waitingCopy
 }
 
+// copyNeed says who waits for a group's copy.
+type copyNeed uint8
+
+const (
+	forLearner copyNeed = iota
+	forVoter
+	forQuorum
+)
+
 type waitingCopy struct {
-	lacksQuorum bool
-	bytes       uint64
-	asked       time.Time
+	need  copyNeed
+	bytes uint64
+	asked time.Time
 }
 
 // acquire reports whether a group may send a snapshot now. A group that waits keeps the size with which it first asked.
-func (c *copySlots) acquire(group raftid.GroupID, lacksQuorum bool, bytes uint64, now time.Time) bool {
-	if own := c.waiting[group]; own.lacksQuorum {
+func (c *copySlots) acquire(group raftid.GroupID, need copyNeed, bytes uint64, now time.Time) bool {
+	if own := c.waiting[group]; own.need == forQuorum {
 		bytes = own.bytes
 	}
 	delete(c.waiting, group)
-	if c.free > 0 && c.ahead(lacksQuorum, bytes, now) < c.free {
+	if c.free > 0 && c.ahead(need == forQuorum, bytes, now) < c.free {
 		c.free--
 		return true
 	}
-	c.waiting[group] = waitingCopy{lacksQuorum, bytes, now}
+	if need != forLearner {
+		c.waiting[group] = waitingCopy{need, bytes, now}
+	}
 	return false
 }
 
@@ -43,7 +54,7 @@ func (c *copySlots) ahead(lacksQuorum bool, bytes uint64, now time.Time) (groups
 		switch {
 		case now.Sub(w.asked) > c.patience:
 			delete(c.waiting, id)
-		case w.lacksQuorum && (!lacksQuorum || w.bytes < bytes):
+		case w.need == forQuorum && (!lacksQuorum || w.bytes < bytes):
 			groups++
 		}
 	}

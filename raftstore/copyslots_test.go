@@ -15,7 +15,7 @@ func TestCopiesThatAQuorumNeedsGoFirst(t *testing.T) {
 	var order []raftid.GroupID
 	for range len(left) + 1 {
 		left = slices.DeleteFunc(left, func(id raftid.GroupID) bool {
-			granted := c.acquire(id, id > 2, 100-uint64(id), now)
+			granted := c.acquire(id, min(copyNeed(id-1), forQuorum), 100-uint64(id), now)
 			if granted {
 				order = append(order, id)
 			}
@@ -31,21 +31,22 @@ func TestCopiesThatAQuorumNeedsGoFirst(t *testing.T) {
 func TestGroupThatHasStoppedAskingHoldsNoSlot(t *testing.T) {
 	c, now := copySlots{patience: time.Second, waiting: map[raftid.GroupID]waitingCopy{}}, time.Time{}
 	const size = 1
-	c.acquire(1, true, size, now)
+	c.acquire(1, forQuorum, size, now)
 	c.release()
-	if c.acquire(2, false, size, now.Add(time.Second)) {
+	if c.acquire(2, forLearner, size, now.Add(time.Second)) {
 		t.Error("a group has lost its place within the patience")
 	}
-	if !c.acquire(2, false, size, now.Add(2*time.Second)) {
+	if !c.acquire(2, forLearner, size, now.Add(2*time.Second)) {
 		t.Error("a free slot is kept for a group that no longer asks")
 	}
 }
 
-func TestEveryCopyThatAwaitsASlotIsListed(t *testing.T) {
+func TestCopiesForVotersAreListedWhileTheyAwaitASlot(t *testing.T) {
 	var s Store
 	s.out.copySlots = copySlots{patience: time.Hour, waiting: map[raftid.GroupID]waitingCopy{}}
-	s.out.acquire(1, false, 0, time.Now())
-	s.out.acquire(2, true, 1, time.Now())
+	s.out.acquire(1, forVoter, 0, time.Now())
+	s.out.acquire(2, forQuorum, 1, time.Now())
+	s.out.acquire(3, forLearner, 0, time.Now())
 	copies := s.Copies()
 	if len(copies) != 2 || !slices.Contains(copies, Copy{Group: 1}) || !slices.Contains(copies, Copy{Group: 2, Blocks: true}) {
 		t.Errorf("the copies are %+v", copies)

@@ -28,17 +28,17 @@ const copyPatienceTicks = 3
 
 // acquireSnapshot is called by the group's owner.
 func (s *Store) acquireSnapshot(g *Group) bool {
-	lacksQuorum := waitsForCopy(g)
+	need := needOfCopy(g)
 	s.out.Lock()
-	sized := s.out.waiting[g.cfg.ID].lacksQuorum
+	sized := s.out.waiting[g.cfg.ID].need == forQuorum
 	s.out.Unlock()
 	var size uint64
-	if lacksQuorum && !sized && g.cfg.StateBytes != nil {
+	if need == forQuorum && !sized && g.cfg.StateBytes != nil {
 		size = g.cfg.StateBytes() // it may read the disk
 	}
 	s.out.Lock()
 	defer s.out.Unlock()
-	return s.out.acquire(g.cfg.ID, lacksQuorum, size, time.Now())
+	return s.out.acquire(g.cfg.ID, need, size, time.Now())
 }
 
 func (s *Store) releaseSnapshot() {
@@ -51,7 +51,7 @@ func (s *Store) releaseSnapshot() {
 // slots that the groups acquired.
 func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 	to := raftid.ReplicaID(snap.Message.GetTo())
-	ended := s.copies.add(Copy{r.id, to, waitsForCopy(r.group)})
+	ended := s.copies.add(Copy{r.id, to, needOfCopy(r.group) == forQuorum})
 	finish := func(err error) {
 		ended()
 		if cerr := snap.Source.Close(); err == nil {

@@ -71,6 +71,7 @@ type Budget struct {
 	changed    chan struct{} // is closed when a sleeping job may have become urgent
 	heldUntil  time.Duration // the end of the last wait of work that was not routine
 	cpuUsed    time.Duration // see CPUUsed
+	cpuCounted time.Duration // the process's CPU time when that last rose
 }
 
 // New returns a budget that holds nothing back until Follow is called.
@@ -152,7 +153,8 @@ func (b *Budget) charge(worked, local, cpuUsed time.Duration, u Urgency) (until 
 	defer b.mu.Unlock()
 	now, least := b.now(), b.lastDemand.Urgency
 	if u == Planned || u == Repair || u == Routine && now-b.heldUntil < quietAfter {
-		b.cpuUsed += local
+		b.cpuUsed += min(local, max(cpuUsed-b.cpuCounted, 0)) // the slices of jobs can overlap
+		b.cpuCounted = max(b.cpuCounted, cpuUsed)
 	}
 	if u == Urgent || least == Urgent || now >= b.quietAt {
 		return now
@@ -195,7 +197,8 @@ func (b *Budget) Cores() float64 {
 }
 
 // CPUUsed returns a running estimate of the CPU time that is not for clients: that of planned work and repairs, and of
-// routine work while those are held back. It leaves out what they cause elsewhere, such as Go GC.
+// routine work while those are held back. It leaves out what they cause elsewhere, such as Go GC, and includes requests
+// that ran during their slices.
 func (b *Budget) CPUUsed() time.Duration {
 	if b == nil {
 		return 0

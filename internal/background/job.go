@@ -81,7 +81,7 @@ func (j *Job) MustYield() bool {
 	return j != nil && j.elapsed() >= slice && j.HeldBack() != ""
 }
 
-// PauseRemote is Pause after a step that another node may have done. All of its time counts.
+// PauseRemote is Pause after a step that another node may have done. All of its time counts, except during a repair.
 func (j *Job) PauseRemote(ctx context.Context) error {
 	if j == nil {
 		return ctx.Err()

@@ -63,7 +63,8 @@ func (s *Store) urgency() (u background.Urgency) {
 		if snapshot.Blocks {
 			return background.Urgent
 		}
-		if u == background.Repair && snapshot.To == 0 { // thousands may await a slot
+		if snapshot.To == 0 { // a voter waits for a slot that another copy holds
+			u = max(u, background.Repair)
 			continue
 		}
 		if i := slices.IndexFunc(regions, func(r pdpb.Descriptor) bool { return r.ID == snapshot.Group }); i >= 0 {

@@ -55,6 +55,19 @@ func TestCopyUrgency(t *testing.T) {
 	}
 }
 
+func TestOnlyAMissingVoterMakesADropARepair(t *testing.T) {
+	const voter, learner, other = 1, 2, 3
+	region := &pdpb.Descriptor{Peers: []pdpb.Peer{{Store: voter, Role: pdpb.Voter}, {Store: learner, Role: pdpb.Learner}}}
+	for store, want := range map[raftid.StoreID]bool{voter: true, learner: false, other: false} {
+		if got := isMissingVoter(region, store, false); got != want {
+			t.Errorf("store %d is a missing voter: %t, want %t", store, got, want)
+		}
+	}
+	if isMissingVoter(region, voter, true) {
+		t.Error("a voter that runs counts as missing")
+	}
+}
+
 func TestVotersBeforeLoss(t *testing.T) {
 	const removed = 9
 	successor := pdpb.Store{ID: membership.ReplacementID(&pdpb.Cluster{}, removed)}
