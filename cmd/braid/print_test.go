@@ -22,9 +22,9 @@ func TestTablesKeepTheirFields(t *testing.T) {
 		printStores(&stores, &adminpb.ClusterStatusResponse{Stores: []*adminpb.StoreStatus{
 			{Id: 1, Name: "n1", State: "up", Disk: &adminpb.StoreDisk{LogicalBytes: 953, PhysicalBytes: 1 << 19, AvailableBytes: 3 << 30}},
 		}}),
-		printScheduler(&scheduler, "table", &adminpb.SchedulerStatusResponse{Stores: []*adminpb.StoreLoad{{Id: 1, State: "up", Bytes: 3 << 30}}}, n),
+		printScheduler(&scheduler, "table", &adminpb.SchedulerStatusResponse{Stores: []*adminpb.StoreLoad{{Id: 1, State: "up", DiskShare: 0.25, Bytes: 3 << 30}}}, n),
 		printScheduler(&copying, "table", &adminpb.SchedulerStatusResponse{Progress: &adminpb.CopyProgress{}, Stores: []*adminpb.StoreLoad{
-			{Id: 1, State: "up", Bytes: 3 << 30, Incoming: &adminpb.Backlog{Copies: 2, Bytes: 1 << 20}},
+			{Id: 1, State: "up", DiskShare: 0.25, Bytes: 3 << 30, Incoming: &adminpb.Backlog{Copies: 2, Bytes: 1 << 20}},
 		}}, n),
 	)
 	if err != nil {
@@ -34,8 +34,8 @@ func TestTablesKeepTheirFields(t *testing.T) {
 		`2 (first) "a\x20b" n1 n1 953B 1 5 17 40 0 never`: regions.String(),
 		`3 "a\x20b" (end) n1 n1 - 1 - - - - -`:            regions.String(),
 		"1 n1 up false 0 0 0 - 953 B 512 KiB 3.0 GiB":     stores.String(),
-		"n1 - up 0% 3.0 GiB 0 0/s 0/s - - -":              scheduler.String(),
-		"n1 - up 0% 3.0 GiB 0 0/s 0/s 2 1.0 MiB - - -":    copying.String(), // newer columns come last
+		"n1 - up 25% 3.0 GiB 0 0/s 0/s - - -":             scheduler.String(),
+		"n1 - up 25% 3.0 GiB 0 0/s 0/s 2 1.0 MiB - - -":   copying.String(), // newer columns come last
 	} {
 		if !slices.ContainsFunc(strings.Split(table, "\n"), func(row string) bool { return slices.Equal(strings.Fields(row), strings.Fields(want)) }) {
 			t.Errorf("no row has the fields %s in\n%s", want, table)
