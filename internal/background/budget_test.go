@@ -136,6 +136,23 @@ func TestCPUUsedLeavesOutWorkForClients(t *testing.T) {
 	}
 }
 
+func TestCPUUsedCountsOverlappingJobsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode()
+		jobs := []*Job{n.begin(Planned), n.begin(Planned)}
+		time.Sleep(slice)
+		n.cpuUsed.Add(int64(slice))
+		for _, j := range jobs {
+			if err := j.Pause(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := n.CPUUsed(); got != slice {
+			t.Errorf("two jobs that shared %v of CPU time count as %v", slice, got)
+		}
+	})
+}
+
 func TestCPUUsedHasTheLocalPartOfARemoteStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode()
