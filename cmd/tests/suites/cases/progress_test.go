@@ -69,6 +69,7 @@ func TestProgressDelay(t *testing.T) {
 	if status := load.Wait(); status != 0 {
 		t.Errorf("the load ended with status %d: %v", status, load)
 	}
+	t.Log(load.Text()) // it has the delay of events
 }
 
 // dilationOf returns how many times slower the clock of a binary runs. The test's own times follow that clock.
