@@ -26,18 +26,15 @@ func convertCommand(f *clientFlags) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if f.output == "json" {
-					return printJSON(cmd.OutOrStdout(), struct {
-						Mode      string `json:"mode"`
-						Converted bool   `json:"converted"`
-					}{mode, resp.Converted})
-				}
+				result := struct {
+					Mode      string `json:"mode"`
+					Converted bool   `json:"converted"`
+				}{mode, resp.Converted}
 				line := "the cluster is already in multi-group mode"
 				if resp.Converted {
 					line = "converted the cluster to multi-group mode; --single-group is now ignored and can be removed"
 				}
-				_, err = fmt.Fprintln(cmd.OutOrStdout(), line)
-				return err
+				return f.printOutcome(cmd, result, line+"\n")
 			})
 		}}
 }

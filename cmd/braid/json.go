@@ -14,6 +14,15 @@ func printJSON(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
+// printOutcome prints a command's result as JSON, or else the text that says the same.
+func (f *clientFlags) printOutcome(cmd *cobra.Command, result any, text string) error {
+	if f.output == "json" {
+		return printJSON(cmd.OutOrStdout(), result)
+	}
+	_, err := io.WriteString(cmd.OutOrStdout(), text)
+	return err
+}
+
 // reserveStdout sends a command's text to standard error if the format is json. The function that it returns then
 // prints the result to standard output, and otherwise does nothing.
 func reserveStdout[T any](cmd *cobra.Command, format string) (printResult func(T) error) {

@@ -59,15 +59,11 @@ type mergeResult struct {
 }
 
 func (r mergeResult) print(cmd *cobra.Command, f *clientFlags) error {
-	if f.output == "json" {
-		return printJSON(cmd.OutOrStdout(), r)
-	}
 	outcome := "merge " + r.State
 	if r.Region != 0 {
 		outcome = fmt.Sprint("merged into region ", r.Region)
 	}
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), "regions %d and %d: %s\n", r.Left, r.Right, outcome)
-	return err
+	return f.printOutcome(cmd, r, fmt.Sprintf("regions %d and %d: %s\n", r.Left, r.Right, outcome))
 }
 
 func mergeRegions(cmd *cobra.Command, f *clientFlags, ids [2]uint64, wait bool) error {

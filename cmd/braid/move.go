@@ -54,12 +54,8 @@ type moveResult struct {
 }
 
 func (r moveResult) print(cmd *cobra.Command, f *clientFlags, n storeNames) error {
-	if f.output == "json" {
-		r.fromToJSON = n.fromTo(r.From, r.To)
-		return printJSON(cmd.OutOrStdout(), r)
-	}
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), "region %d: move from %s to %s %s\n", r.Region, n.of(r.From), n.of(r.To), r.State)
-	return err
+	r.fromToJSON = n.fromTo(r.From, r.To)
+	return f.printOutcome(cmd, r, fmt.Sprintf("region %d: move from %s to %s %s\n", r.Region, n.of(r.From), n.of(r.To), r.State))
 }
 
 func moveReplica(cmd *cobra.Command, f *clientFlags, region uint64, from, to string, wait bool) error {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 
@@ -29,10 +28,8 @@ Exit status: 0 yes, 1 an error, such as an unknown name, 2 usage error, 3 not no
 				return &config.UsageError{Msg: "name a store or a --zone; usage: " + cmd.UseLine()}
 			}
 			v, err := checkStop(cmd, f, names, zones, wait)
-			if err == nil && f.output == "json" {
-				err = printJSON(cmd.OutOrStdout(), v)
-			} else if err == nil {
-				_, err = io.WriteString(cmd.OutOrStdout(), v.Text())
+			if err == nil {
+				err = f.printOutcome(cmd, v, v.Text())
 			}
 			switch {
 			case err != nil || v.OK:

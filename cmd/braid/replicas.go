@@ -75,15 +75,13 @@ func printReplicas(cmd *cobra.Command, f *clientFlags, previous uint32, st *admi
 	if resizeProgress(st.VoterCounts) != "" {
 		state = "started"
 	}
-	if f.output == "json" {
-		return printJSON(cmd.OutOrStdout(), struct {
-			RegionReplicas  uint32 `json:"regionReplicas"`
-			Previous        uint32 `json:"previous"`
-			Voters          uint32 `json:"votersPerRegion"`
-			RegionsResizing uint64 `json:"regionsResizing"`
-			State           string `json:"state"`
-		}{st.RegionReplicas, previous, voters, st.VoterCounts.GetRegionsResizing(), state})
-	}
+	result := struct {
+		RegionReplicas  uint32 `json:"regionReplicas"`
+		Previous        uint32 `json:"previous"`
+		Voters          uint32 `json:"votersPerRegion"`
+		RegionsResizing uint64 `json:"regionsResizing"`
+		State           string `json:"state"`
+	}{st.RegionReplicas, previous, voters, st.VoterCounts.GetRegionsResizing(), state}
 	line := fmt.Sprintf("change from %d to %d replicas per region %s", previous, st.RegionReplicas, state)
 	switch {
 	case previous != st.RegionReplicas:
@@ -95,8 +93,7 @@ func printReplicas(cmd *cobra.Command, f *clientFlags, previous uint32, st *admi
 	if voters < st.RegionReplicas {
 		line += fmt.Sprintf("; each region has only %d, one on each voting member", voters)
 	}
-	_, err := fmt.Fprintln(cmd.OutOrStdout(), line)
-	return err
+	return f.printOutcome(cmd, result, line+"\n")
 }
 
 // resizeProgress returns "" if every group has the number of voters that it should have.

@@ -22,11 +22,7 @@ func schedulerCommand() *cobra.Command {
 				if _, err := c.PauseScheduler(ctx, &adminpb.PauseSchedulerRequest{Resume: !pause}); err != nil {
 					return err
 				}
-				if f.output == "json" {
-					return printJSON(cmd.OutOrStdout(), map[string]bool{"paused": pause})
-				}
-				_, err := fmt.Fprintln(cmd.OutOrStdout(), schedulerState(pause))
-				return err
+				return f.printOutcome(cmd, map[string]bool{"paused": pause}, schedulerState(pause)+"\n")
 			})
 		}
 	}

@@ -45,13 +45,12 @@ to the standby must be switched back. Without this command, the standby does the
 				return errors.New("the cluster is promoted, which cannot be undone; leave the source fenced")
 			case resp.DisarmError != "":
 				return fmt.Errorf("no cut-over is running, but %s", promote.DisarmPending(resp))
-			case f.output == "json":
-				return printJSON(cmd.OutOrStdout(), struct {
-					Phase           string `json:"phase"`
-					Aborted         bool   `json:"aborted"`
-					ClientsSwitched bool   `json:"clientsSwitched,omitempty"`
-				}{resp.State.Phase.Name(), resp.Aborted, resp.State.ClientsSwitched})
 			}
+			result := struct {
+				Phase           string `json:"phase"`
+				Aborted         bool   `json:"aborted"`
+				ClientsSwitched bool   `json:"clientsSwitched,omitempty"`
+			}{resp.State.Phase.Name(), resp.Aborted, resp.State.ClientsSwitched}
 			line := "no cut-over is running, and the source has no alarm of this standby"
 			if resp.Aborted {
 				line = "aborted the cut-over, and the source accepts writes again"
@@ -59,8 +58,7 @@ to the standby must be switched back. Without this command, the standby does the
 			if resp.State.ClientsSwitched {
 				line += "; " + switchBackAdvice
 			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), line)
-			return err
+			return f.printOutcome(cmd, result, line+"\n")
 		}}
 	abort.Flags().BoolVar(&switchedBack, "switched-back", false, "record that the clients use the source again, so that the status stops asking for it")
 	cmd := group("standby", "watch and promote a cluster that was started with --standby-of", status, promoteCommand(&f), abort)

@@ -82,15 +82,12 @@ func drainStore(cmd *cobra.Command, f *clientFlags, name string, drain, wait boo
 		return fmt.Errorf("store %s was removed from the cluster", name)
 	case wait && s.State != admin.StateDrained:
 		return fmt.Errorf("the drain of %s was canceled; its state is %s", name, s.State)
-	case f.output == "json":
-		return printJSON(cmd.OutOrStdout(), storeToJSON(s))
 	}
 	line := fmt.Sprintf("store %s: %s, %d region replica(s)", name, s.State, s.Replicas)
 	if s.State == admin.StateDrained && s.PdRole != "" {
 		line += "; it stays in the placement group, because no other member can take its place"
 	}
-	_, err := fmt.Fprintln(cmd.OutOrStdout(), line)
-	return err
+	return f.printOutcome(cmd, storeToJSON(s), line+"\n")
 }
 
 func drainProgress(st *adminpb.ClusterStatusResponse, id uint64) string {

@@ -59,9 +59,5 @@ func removeStores(cmd *cobra.Command, f *clientFlags, r *reshape.Removal) error 
 		removed = append(removed, newMemberJSON(s.Id, s.Name))
 		text += reshape.Label(s.Id, s.Name) + " is removed; its data directory can be deleted\n"
 	}
-	if f.output == "json" {
-		return printJSON(cmd.OutOrStdout(), map[string][]memberJSON{"removed": removed})
-	}
-	_, err := fmt.Fprint(cmd.OutOrStdout(), text)
-	return err
+	return f.printOutcome(cmd, map[string][]memberJSON{"removed": removed}, text)
 }

@@ -45,15 +45,14 @@ func replaceStore(cmd *cobra.Command, f *clientFlags, r *reshape.Replacement) er
 		return err
 	case s == nil:
 		return fmt.Errorf("the replacement of %s was removed from the cluster", r.Name)
-	case f.output == "json":
-		return printJSON(cmd.OutOrStdout(), struct {
-			Store    storeJSON `json:"store"`
-			PeerURLs []string  `json:"peerURLs"`
-		}{storeToJSON(s), r.PeerURLs})
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is replaced by member %x at %s: %s, %d region replica(s)\n", r.Name, s.Id, strings.Join(r.PeerURLs, ","), s.State, s.Replicas)
-	if err == nil && s.State == reshape.StateUnstarted {
-		_, err = fmt.Fprintln(cmd.OutOrStdout(), r.Instruction())
+	result := struct {
+		Store    storeJSON `json:"store"`
+		PeerURLs []string  `json:"peerURLs"`
+	}{storeToJSON(s), r.PeerURLs}
+	text := fmt.Sprintf("%s is replaced by member %x at %s: %s, %d region replica(s)\n", r.Name, s.Id, strings.Join(r.PeerURLs, ","), s.State, s.Replicas)
+	if s.State == reshape.StateUnstarted {
+		text += r.Instruction() + "\n"
 	}
-	return err
+	return f.printOutcome(cmd, result, text)
 }

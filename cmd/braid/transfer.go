@@ -41,14 +41,11 @@ func transferLeader(cmd *cobra.Command, f *clientFlags, region uint64, to string
 		}); err != nil {
 			return fmt.Errorf("%s: the transfer was started but store %s does not lead yet: %w", group, n.of(store), err)
 		}
-		if f.output == "json" {
-			return printJSON(cmd.OutOrStdout(), struct {
-				Region uint64 `json:"region,omitempty"`
-				leaderJSON
-			}{region, n.leader(store)})
-		}
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is led by %s\n", group, n.of(store))
-		return err
+		result := struct {
+			Region uint64 `json:"region,omitempty"`
+			leaderJSON
+		}{region, n.leader(store)}
+		return f.printOutcome(cmd, result, fmt.Sprintf("%s is led by %s\n", group, n.of(store)))
 	})
 }
 

@@ -30,11 +30,7 @@ func waitReadyCommand(f *clientFlags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if f.output == "json" {
-				return printJSON(cmd.OutOrStdout(), map[string]string{"ready": names[0]})
-			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), names[0], "is ready")
-			return err
+			return f.printOutcome(cmd, map[string]string{"ready": names[0]}, names[0]+" is ready\n")
 		}}
 	cmd.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "fail if the store is not ready after this time")
 	return cmd
