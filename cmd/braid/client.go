@@ -229,6 +229,17 @@ func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c ad
 	return f.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error { return fn(ctx, adminpb.NewAdminClient(conn)) })
 }
 
+// withPD is with for a command that begins by reading PD's status, which has the stores' names.
+func (f *clientFlags) withPD(cmd *cobra.Command, fn func(context.Context, adminpb.AdminClient, *adminpb.PDStatusResponse) error) error {
+	return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+		pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
+		if err != nil {
+			return err
+		}
+		return fn(ctx, c, pd)
+	})
+}
+
 // withConn is with for any service.
 func (f *clientFlags) withConn(cmd *cobra.Command, fn func(ctx context.Context, conn *grpc.ClientConn) error) error {
 	if err := f.environment(cmd.Flags()); err != nil {

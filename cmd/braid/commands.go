@@ -97,13 +97,9 @@ func regionCommand() *cobra.Command {
 			if replica != "" && replica != "leader" && replica != "local" {
 				return &config.UsageError{Msg: fmt.Sprintf("--replica must be leader or local, not %q", replica)}
 			}
-			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+			return f.withPD(cmd, func(ctx context.Context, c adminpb.AdminClient, pd *adminpb.PDStatusResponse) error {
 				// Programs that read the JSON expect the endpoint's own replicas.
 				fromLeaders := replica == "leader" || replica == "" && f.output == "table"
-				pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
-				if err != nil {
-					return err
-				}
 				var rs []*adminpb.Region
 				if err := admin.EachRegion(ctx, c, fromLeaders, func(r *adminpb.Region) error {
 					rs = append(rs, r)
@@ -190,11 +186,7 @@ func pdCommand() *cobra.Command {
 	var f clientFlags
 	status := &cobra.Command{Use: "status", Short: "show the placement group and the stores, as seen by the endpoint", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
-				pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
-				if err != nil {
-					return err
-				}
+			return f.withPD(cmd, func(_ context.Context, _ adminpb.AdminClient, pd *adminpb.PDStatusResponse) error {
 				return printPD(cmd.OutOrStdout(), f.output, pd)
 			})
 		}}

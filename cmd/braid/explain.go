@@ -20,11 +20,7 @@ func explainCommand(f *clientFlags) *cobra.Command {
 			if err != nil || len(keys) != 1 {
 				return &config.UsageError{Msg: fmt.Sprintf(`%q is not one key; 0x... is hexadecimal, \xNN a byte, \, a comma`, args[0])}
 			}
-			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
-				pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
-				if err != nil {
-					return err
-				}
+			return f.withPD(cmd, func(ctx context.Context, c adminpb.AdminClient, pd *adminpb.PDStatusResponse) error {
 				x, err := c.ExplainRegion(ctx, &adminpb.ExplainRegionRequest{Key: keys[0]})
 				if err != nil {
 					return err

@@ -61,11 +61,7 @@ func (r moveResult) print(cmd *cobra.Command, f *clientFlags, n storeNames) erro
 func moveReplica(cmd *cobra.Command, f *clientFlags, region uint64, from, to string, wait bool) error {
 	r := moveResult{Region: region, State: "started"}
 	var st *adminpb.ClusterStatusResponse
-	if err := f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
-		pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
-		if err != nil {
-			return err
-		}
+	if err := f.withPD(cmd, func(ctx context.Context, c adminpb.AdminClient, pd *adminpb.PDStatusResponse) (err error) {
 		if r.From, err = storeID(pd, from); err != nil {
 			return err
 		}

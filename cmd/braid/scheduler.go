@@ -56,11 +56,7 @@ func operatorCommand() *cobra.Command {
 
 func withSchedulerStatus(f *clientFlags, show func(io.Writer, string, *adminpb.SchedulerStatusResponse, storeNames) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, _ []string) error {
-		return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
-			pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
-			if err != nil {
-				return err
-			}
+		return f.withPD(cmd, func(ctx context.Context, c adminpb.AdminClient, pd *adminpb.PDStatusResponse) error {
 			st, err := c.SchedulerStatus(ctx, &adminpb.SchedulerStatusRequest{})
 			if err != nil {
 				return err

@@ -51,11 +51,7 @@ func storeCommand() *cobra.Command {
 func drainStore(cmd *cobra.Command, f *clientFlags, name string, drain, wait bool) error {
 	var id uint64
 	var last *adminpb.ClusterStatusResponse
-	if err := f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
-		pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
-		if err != nil {
-			return err
-		}
+	if err := f.withPD(cmd, func(ctx context.Context, c adminpb.AdminClient, pd *adminpb.PDStatusResponse) (err error) {
 		if id, err = storeID(pd, name); err != nil {
 			return err
 		}

@@ -15,11 +15,7 @@ const transferRetryInterval = 2 * time.Second
 
 // transferLeader makes a store lead a region, or the placement group if region is 0.
 func transferLeader(cmd *cobra.Command, f *clientFlags, region uint64, to string) error {
-	return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
-		pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
-		if err != nil {
-			return err
-		}
+	return f.withPD(cmd, func(ctx context.Context, c adminpb.AdminClient, pd *adminpb.PDStatusResponse) error {
 		store, err := storeID(pd, to)
 		if err != nil {
 			return err
