@@ -167,15 +167,12 @@ func (f *clientFlags) saveBackup(ctx context.Context, dest destination, o backup
 }
 
 func (f *clientFlags) saveBackupFrom(ctx context.Context, endpoint int, dest destination, o backup.Options) (*backup.Manifest, error) {
-	conn, err := f.dial(endpoint)
+	storeCtx := ctx
+	ctx, conn, err := f.connect(ctx, f.endpoints[endpoint], f.dialTimeoutAt(endpoint))
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	storeCtx := ctx
-	if ctx, err = f.authenticate(ctx, conn); err != nil {
-		return nil, err
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watchdog := time.AfterFunc(f.timeout, cancel)

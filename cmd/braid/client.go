@@ -114,9 +114,18 @@ func (f *clientFlags) target(text string) (target string, secure bool, err error
 	return e.Target(), e.Secure(), err
 }
 
-// dial connects to endpoint i.
-func (f *clientFlags) dial(i int) (*grpc.ClientConn, error) {
-	return f.dialWithin(f.endpoints[i], f.dialTimeoutAt(i))
+// connect dials an address and logs in. Calls on the connection need the context that it returns.
+func (f *clientFlags) connect(ctx context.Context, address string, timeout time.Duration, options ...grpc.DialOption) (context.Context, *grpc.ClientConn, error) {
+	conn, err := f.dialWithin(address, timeout, options...)
+	if err != nil {
+		return nil, nil, err
+	}
+	ctx, err = f.authenticate(ctx, conn)
+	if err != nil {
+		_ = conn.Close() // nothing was written through it
+		return nil, nil, err
+	}
+	return ctx, conn, nil
 }
 
 // dialTimeoutAt keeps a hung endpoint from using up the time of those after it.
@@ -252,7 +261,7 @@ func (f *clientFlags) withConn(cmd *cobra.Command, fn func(ctx context.Context, 
 	defer cancel()
 	var errs []error
 	for i, ep := range f.endpoints {
-		conn, err := f.dial(i)
+		conn, err := f.dialWithin(ep, f.dialTimeoutAt(i))
 		if err != nil {
 			return err
 		}

@@ -59,14 +59,11 @@ func (f *clientFlags) follow(cmd *cobra.Command, op *operation) error {
 
 // followAt polls one node until op ends or a request fails.
 func (f *clientFlags) followAt(ctx context.Context, cmd *cobra.Command, endpoint int, op *operation) error {
-	conn, err := f.dial(endpoint)
+	ctx, conn, err := f.connect(ctx, f.endpoints[endpoint], f.dialTimeoutAt(endpoint))
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	if ctx, err = f.authenticate(ctx, conn); err != nil {
-		return err
-	}
 	client := adminpb.NewAdminClient(conn)
 	poll := func() (string, error) {
 		ctx, cancel := context.WithTimeout(ctx, f.timeout)

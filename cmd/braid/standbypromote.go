@@ -87,14 +87,11 @@ func (p *promotion) run(cmd *cobra.Command) error {
 }
 
 func (p *promotion) callAt(ctx context.Context, endpoint int, call promote.Call) error {
-	conn, err := p.dialWithin(p.endpoints[endpoint], cmp.Or(p.dialTimeoutAt(endpoint), p.timeout))
+	ctx, conn, err := p.connect(ctx, p.endpoints[endpoint], cmp.Or(p.dialTimeoutAt(endpoint), p.timeout))
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	if ctx, err = p.authenticate(ctx, conn); err != nil {
-		return err
-	}
 	return call(ctx, standbypb.NewStandbyClient(conn))
 }
 

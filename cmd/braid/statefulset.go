@@ -214,14 +214,6 @@ func (f *clientFlags) connector(cmd *cobra.Command) (statefulset.Connect, error)
 		return nil, err
 	}
 	return func(ctx context.Context, url string) (context.Context, *grpc.ClientConn, error) {
-		conn, err := f.dialWithin(url, f.dialTimeout, grpc.WithNoProxy())
-		if err != nil {
-			return nil, nil, err
-		}
-		if ctx, err = f.authenticate(ctx, conn); err != nil {
-			_ = conn.Close() // nothing was written through it
-			return nil, nil, err
-		}
-		return ctx, conn, nil
+		return f.connect(ctx, url, f.dialTimeout, grpc.WithNoProxy())
 	}, f.identify(cmd)
 }
