@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -233,14 +232,8 @@ func succeeded(reports ...*bench.Report) error {
 
 // show prints a result and draws its reports.
 func (f *benchFlags) show(cmd *cobra.Command, result interface{ Print(io.Writer) error }, names []string, reports ...*bench.Report) error {
-	if f.plot != "" {
-		var picture bytes.Buffer
-		if err := bench.Plot(&picture, names, reports); err != nil {
-			return err
-		}
-		if err := os.WriteFile(f.plot, picture.Bytes(), 0o644); err != nil {
-			return err
-		}
+	if err := renderFile(f.plot, func(w io.Writer) error { return bench.Plot(w, names, reports) }); err != nil {
+		return err
 	}
 	if f.output == "json" {
 		return printJSON(cmd.OutOrStdout(), result)
