@@ -14,6 +14,7 @@ import (
 	"braid/cmd/internal/server/admin"
 	"braid/cmd/internal/server/admin/clustersize"
 	"braid/cmd/internal/server/admin/copying"
+	"braid/cmd/internal/tools/reshape"
 	"braid/internal/raftid"
 )
 
@@ -72,7 +73,7 @@ func drainStore(cmd *cobra.Command, f *clientFlags, name string, drain, wait boo
 			return err
 		}
 	}
-	s := storeOf(last, id)
+	s := reshape.StatusOf(last, id)
 	switch {
 	case s == nil:
 		return fmt.Errorf("store %s was removed from the cluster", name)
@@ -87,7 +88,7 @@ func drainStore(cmd *cobra.Command, f *clientFlags, name string, drain, wait boo
 }
 
 func drainProgress(st *adminpb.ClusterStatusResponse, id uint64) string {
-	s, n := storeOf(st, id), statusNames(st)
+	s, n := reshape.StatusOf(st, id), statusNames(st)
 	if s.GetState() != admin.StateDraining {
 		return ""
 	}
@@ -112,15 +113,6 @@ func firstWait(st *adminpb.ClusterStatusResponse) string {
 		return ""
 	}
 	return fmt.Sprintf("; %s: %s", groupName(st.Waits[0].Group), waitReason(st.Waits[0], statusNames(st)))
-}
-
-func storeOf(st *adminpb.ClusterStatusResponse, id uint64) *adminpb.StoreStatus {
-	for _, s := range st.Stores {
-		if s.Id == id {
-			return s
-		}
-	}
-	return nil
 }
 
 func statusNames(st *adminpb.ClusterStatusResponse) storeNames {

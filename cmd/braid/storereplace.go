@@ -39,7 +39,7 @@ func replaceStore(cmd *cobra.Command, f *clientFlags, r *reshape.Replacement) er
 			}
 			return line, nil
 		}})
-	s := storeOf(r.Status, r.New)
+	s := reshape.StatusOf(r.Status, r.New)
 	switch {
 	case err != nil:
 		return err

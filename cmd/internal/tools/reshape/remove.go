@@ -66,7 +66,7 @@ func (r *Removal) Continue(ctx context.Context, c adminpb.AdminClient, st *admin
 	var left []string
 	for _, named := range r.Stores {
 		if !slices.Contains(st.RemovedStores, named.Id) {
-			s := statusOf(st, named.Id)
+			s := StatusOf(st, named.Id)
 			left = append(left, fmt.Sprintf("%s (%s, %d region replica(s))", Label(named.Id, named.Name), s.GetState(), s.GetReplicas()))
 		}
 	}

@@ -58,8 +58,8 @@ func (r *Replacement) Instruction() string {
 // Observe describes what is happening, or returns "" once there is nothing more to wait for.
 func (r *Replacement) Observe(st *adminpb.ClusterStatusResponse) (line string, copying bool) {
 	r.Status = st
-	s := statusOf(st, r.New)
-	switch removed := r.old == r.New || statusOf(st, r.old) == nil; {
+	s := StatusOf(st, r.New)
+	switch removed := r.old == r.New || StatusOf(st, r.old) == nil; {
 	case s == nil, removed && r.NoWait:
 		return "", false
 	case s.State == StateUnstarted && !r.NoWait:
@@ -69,7 +69,7 @@ func (r *Replacement) Observe(st *adminpb.ClusterStatusResponse) (line string, c
 	case s.State == pdpb.MemberPromoting.String():
 		return fmt.Sprintf("the new member has %d region replica(s)", s.Replicas-s.Learners), true
 	case !removed:
-		return fmt.Sprintf("removing %s, which has %d region replica(s)", r.Name, statusOf(st, r.old).Replicas), true
+		return fmt.Sprintf("removing %s, which has %d region replica(s)", r.Name, StatusOf(st, r.old).Replicas), true
 	}
 	return "", false
 }

@@ -58,7 +58,8 @@ func checkQuorum(pd *adminpb.PDStatusResponse) error {
 	return nil
 }
 
-func statusOf(st *adminpb.ClusterStatusResponse, id uint64) *adminpb.StoreStatus {
+// StatusOf returns the status of a store, or nil if it is not listed.
+func StatusOf(st *adminpb.ClusterStatusResponse, id uint64) *adminpb.StoreStatus {
 	for _, s := range st.Stores {
 		if s.Id == id {
 			return s
