@@ -20,22 +20,14 @@ type storeNames map[uint64]string
 func names(pd *adminpb.PDStatusResponse) storeNames {
 	m := storeNames{}
 	for _, s := range pd.Stores {
-		if s.Name != "" {
-			m[s.Id] = s.Name
-		}
+		m[s.Id] = s.Name
 	}
 	return m
 }
 
 // of is the name of a store, its id when it has none, "-" for no store.
 func (m storeNames) of(id uint64) string {
-	if n, ok := m[id]; ok {
-		return n
-	}
-	if id == 0 {
-		return "-"
-	}
-	return fmt.Sprintf("%x", id)
+	return cmp.Or(m[id], hexID(id), "-")
 }
 
 // keyWidthMax bounds a key in a table; JSON has the whole key.

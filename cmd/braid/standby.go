@@ -103,10 +103,7 @@ func nextSteps(r *standbypb.StatusResponse) (steps []string) {
 }
 
 func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) error {
-	s, cluster := r.State, ""
-	if s.SourceCluster != 0 {
-		cluster = fmt.Sprintf("%x", s.SourceCluster)
-	}
+	s := r.State
 	if format == "json" {
 		return printJSON(out, struct {
 			Phase           string   `json:"phase"`
@@ -127,7 +124,7 @@ func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) err
 			UsersOutdated   bool     `json:"usersOutdated"`
 			Next            []string `json:"next,omitempty"`
 			SourceMembers   int32    `json:"sourceMembers,omitempty"`
-		}{s.Phase.Name(), append([]string{}, r.Source...), cluster, r.Revision, r.SourceRevision, r.LagRevisions(), r.LagSeconds, r.Leases, r.UsersCurrent, r.Problem,
+		}{s.Phase.Name(), append([]string{}, r.Source...), hexID(s.SourceCluster), r.Revision, r.SourceRevision, r.LagRevisions(), r.LagSeconds, r.Leases, r.UsersCurrent, r.Problem,
 			r.Step, r.DoneBytes, r.TotalBytes, s.LastRevision, s.Forced, r.UsersOutdated, nextSteps(r), s.SourceMembers})
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)

@@ -118,9 +118,7 @@ func firstWait(st *adminpb.ClusterStatusResponse) string {
 func statusNames(st *adminpb.ClusterStatusResponse) storeNames {
 	n := storeNames{}
 	for _, s := range st.Stores {
-		if s.Name != "" {
-			n[s.Id] = s.Name
-		}
+		n[s.Id] = s.Name
 	}
 	return n
 }
