@@ -24,6 +24,7 @@ const catchUpBaseMin = 500 * time.Millisecond
 // CatchUp measures a watcher that resumes behind revisions in the past while puts go on at the
 // rate of the options: the time until it has everything that had happened when it came, and the
 // puts' latencies before and meanwhile. First it writes that many revisions, one put each.
+// It tells the observer only its progress.
 func CatchUp(ctx context.Context, target Target, load Load, opts Options, behind int64, observe Observer) (*Report, error) {
 	if behind < 1 {
 		return nil, errors.New("the watcher must be at least one revision behind")
@@ -71,11 +72,6 @@ func CatchUp(ctx context.Context, target Target, load Load, opts Options, behind
 	during, err := Run(runCtx, target, load, steady, Observer{
 		Progress: observe.Progress,
 		Begin: func() error {
-			if observe.Begin != nil {
-				if err := observe.Begin(); err != nil {
-					return err
-				}
-			}
 			go func() {
 				took, events, err := catchUp(runCtx, conns[0], &load, behind)
 				watched <- result{took, events, err}
@@ -83,7 +79,6 @@ func CatchUp(ctx context.Context, target Target, load Load, opts Options, behind
 			}()
 			return nil
 		},
-		End: observe.End,
 	})
 	if err != nil {
 		return nil, err
