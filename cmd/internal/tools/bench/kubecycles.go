@@ -49,8 +49,7 @@ type KubeCycles struct {
 type CycleState struct {
 	At          time.Duration // since the warm-up ended
 	Compactions int           // that have been requested
-	// Writes were acknowledged since the warm-up began, and had values of so many Bytes.
-	Writes, Bytes int64
+	Writes      int64         // that were acknowledged since the warm-up began
 	// Discarded counts the versions that all compactions have discarded. DiscardedBytes is for the last one.
 	Discarded, DiscardedBytes int64
 }
@@ -187,9 +186,7 @@ func (r *cycleRun) state(t *trial) CycleState {
 	defer r.mu.Unlock()
 	s := CycleState{At: t.now() - t.opts.WarmUp, Compactions: r.compactions, Discarded: r.last.updates, DiscardedBytes: r.lastBytes}
 	for kind := range resourceCount {
-		writes := t.written[kind].Load()
-		s.Writes += writes
-		s.Bytes += writes * int64(t.opts.size(kind))
+		s.Writes += t.written[kind].Load()
 	}
 	return s
 }

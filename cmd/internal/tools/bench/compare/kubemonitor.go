@@ -22,7 +22,6 @@ type nodeSample struct {
 	leader             bool // of PD, or of etcd
 	hasEngine          bool // false for etcd
 	disk, logical      float64
-	hasWritten         bool // false also for Braid before 0.5
 	flushed, compacted float64
 }
 
@@ -37,9 +36,8 @@ func sampleNode(ctx context.Context, url string) (n nodeSample, err error) {
 		}
 	}
 	n = nodeSample{removed: m[removedMetric], syncs: m[syncsMetric], regionsLed: m[leadersMetric], leader: m[isLeaderMetric] == 1,
-		logical: m[engineLogicalMetric], flushed: m[flushedMetric]}
+		logical: m[engineLogicalMetric], flushed: m[flushedMetric], compacted: m[compactedMetric]}
 	n.disk, n.hasEngine = m[engineDiskMetric]
-	n.compacted, n.hasWritten = m[compactedMetric]
 	return n, nil
 }
 

@@ -25,21 +25,12 @@ const (
 type reclaimWatch struct {
 	density     float64 // bytes on disk per logical byte, before any compaction
 	compactions int
-	before      float64 // unexplained before the last compaction
-	latest      float64
+	before      float64 // latest, before the last compaction
+	latest      float64 // the disk space that flushes do not account for, which falls by what is reclaimed
 	best        float64 // the share returned at the last progress
 	collected   bool
 	// collectedAt and progressAt are when the versions were seen to be gone, and when the last work was seen.
 	collectedAt, progressAt time.Duration
-}
-
-// unexplained is the disk space that new writes do not account for. It falls by what is reclaimed. Without a count
-// of flushes, it is wrong by up to a memtable.
-func (w *reclaimWatch) unexplained(s bench.CycleState, n nodeSample) float64 {
-	if n.hasWritten {
-		return n.disk - n.flushed
-	}
-	return n.disk - w.density*float64(s.Bytes)
 }
 
 func (w *reclaimWatch) finished(s bench.CycleState, n nodeSample) bool {
@@ -49,7 +40,7 @@ func (w *reclaimWatch) finished(s bench.CycleState, n nodeSample) bool {
 	if s.Compactions != w.compactions {
 		*w = reclaimWatch{density: w.density, compactions: s.Compactions, before: w.latest}
 	}
-	w.latest = w.unexplained(s, n)
+	w.latest = n.disk - n.flushed
 	if s.Compactions == 0 || n.removed < collectedShare*float64(s.Discarded) {
 		return false
 	}

@@ -97,7 +97,7 @@ func (t *Trial) addCosts(first, last clusterSample) {
 		t.Regions += int(n.regionsLed)
 	}
 	t.Syncs = syncs / writes
-	if replicas := float64(len(last.nodes)); last.nodes[0].hasWritten {
+	if replicas := float64(len(last.nodes)); last.nodes[0].hasEngine {
 		t.CompactedBytes, t.FlushedBytes = new(compacted/writes/replicas), new(flushed/writes/replicas)
 	}
 }

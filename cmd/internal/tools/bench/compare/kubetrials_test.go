@@ -27,32 +27,30 @@ func TestReclaimWatchWaitsForDeferredWork(t *testing.T) {
 		{"keeps its garbage", 8, never, never + 1, false, never, never},
 		{"etcd", 30, never, never + 1, true, 30, 30},
 	} {
-		for _, hasWritten := range []bool{true, false} {
-			var w reclaimWatch
-			second := 0
-			for ; second < never; second++ {
-				s := bench.CycleState{At: time.Duration(second) * time.Second, Bytes: int64(second) * 2.5e6}
-				if second > 0 {
-					s.Compactions, s.Discarded, s.DiscardedBytes = 1, 1000, 500e6
-				}
-				returned := min(max(float64(second-tc.from)/float64(tc.to-tc.from), 0), 1)
-				n := nodeSample{hasEngine: !tc.etcd, hasWritten: hasWritten, logical: 1000e6, flushed: 1e6 * float64(second)}
-				n.disk = 400e6 + n.flushed - 160e6*returned
-				n.removed = 1000 * min(float64(second/2*2)/float64(tc.collected), 1)
-				if w.finished(s, n) {
-					break
-				}
+		var w reclaimWatch
+		second := 0
+		for ; second < never; second++ {
+			s := bench.CycleState{At: time.Duration(second) * time.Second}
+			if second > 0 {
+				s.Compactions, s.Discarded, s.DiscardedBytes = 1, 1000, 500e6
 			}
-			if second < tc.earliest || second > tc.latest {
-				t.Errorf("%s, flushes counted: %t: finished after %d s", tc.name, hasWritten, second)
+			returned := min(max(float64(second-tc.from)/float64(tc.to-tc.from), 0), 1)
+			n := nodeSample{hasEngine: !tc.etcd, logical: 1000e6, flushed: 1e6 * float64(second)}
+			n.disk = 400e6 + n.flushed - 160e6*returned
+			n.removed = 1000 * min(float64(second/2*2)/float64(tc.collected), 1)
+			if w.finished(s, n) {
+				break
 			}
+		}
+		if second < tc.earliest || second > tc.latest {
+			t.Errorf("%s: finished after %d s", tc.name, second)
 		}
 	}
 }
 
 func TestTrialResult(t *testing.T) {
 	sample := func(at time.Duration, compactions int, n float64, data int64, led float64) clusterSample {
-		node := nodeSample{syncs: 50 * n, hasWritten: true, compacted: 2e5 * n, regionsLed: led}
+		node := nodeSample{syncs: 50 * n, hasEngine: true, compacted: 2e5 * n, regionsLed: led}
 		leader := node
 		leader.leader, leader.regionsLed = true, 8-led
 		return clusterSample{CycleState: bench.CycleState{At: at, Compactions: compactions, Writes: int64(100 * n)}, nodes: []nodeSample{leader, node},
