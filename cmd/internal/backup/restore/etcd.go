@@ -208,7 +208,7 @@ func raftState(db *bbolt.DB) (applied uint64, members [][]byte, err error) {
 				applied = binary.BigEndian.Uint64(v)
 			}
 		}
-		return forEach(tx, "members", func(_, v []byte) error {
+		return snapfile.ForEach(tx, "members", func(_, v []byte) error {
 			members = append(members, bytes.Clone(v))
 			return nil
 		})
@@ -222,7 +222,7 @@ func contentID(ctx context.Context, db *bbolt.DB) (uint64, error) {
 	var buf []byte
 	err := snapfile.View(db, func(tx *bbolt.Tx) error {
 		for i, bucket := range append([]string{"key", "lease"}, snapfile.SettingBuckets...) {
-			if err := forEach(tx, bucket, func(k, v []byte) error {
+			if err := snapfile.ForEach(tx, bucket, func(k, v []byte) error {
 				buf = pdpb.AppendBytes(pdpb.AppendBytes(append(buf[:0], byte(i)), k), v)
 				sum.Write(buf)
 				return ctx.Err()
@@ -233,11 +233,4 @@ func contentID(ctx context.Context, db *bbolt.DB) (uint64, error) {
 		return nil
 	})
 	return idOf(sum.Sum(nil)), err
-}
-
-func forEach(tx *bbolt.Tx, bucket string, visit func(k, v []byte) error) error {
-	if b := tx.Bucket([]byte(bucket)); b != nil {
-		return b.ForEach(visit)
-	}
-	return nil
 }

@@ -46,7 +46,7 @@ func FuzzSnapshotRecords(f *testing.F) {
 	for i, bucket := range buckets {
 		var seeds [][2][]byte
 		check(f, db.View(func(tx *bbolt.Tx) error {
-			return forEach(tx, bucket, func(k, v []byte) error {
+			return snapfile.ForEach(tx, bucket, func(k, v []byte) error {
 				seeds = append(seeds, [2][]byte{bytes.Clone(k), bytes.Clone(v)})
 				return nil
 			})

@@ -69,6 +69,14 @@ func (c *Content) RegionReplicas() int {
 	return 0
 }
 
+// ForEach visits the records of a bucket, which may be absent.
+func ForEach(tx *bbolt.Tx, bucket string, visit func(k, v []byte) error) error {
+	if b := tx.Bucket([]byte(bucket)); b != nil {
+		return b.ForEach(visit)
+	}
+	return nil
+}
+
 // metaRevision returns a revision of the meta bucket, or -1.
 func metaRevision(tx *bbolt.Tx, name string) mvcc.Revision {
 	if meta := tx.Bucket([]byte("meta")); meta != nil {
@@ -134,11 +142,7 @@ func version(key, value []byte) (v mvcc.Version, err error) {
 
 // Leases visits the leases.
 func (c *Content) Leases(visit func(id int64, rec regionpb.LeaseRecord) error) error {
-	bucket := c.tx.Bucket([]byte("lease"))
-	if bucket == nil {
-		return nil
-	}
-	return bucket.ForEach(func(_, value []byte) error {
+	return ForEach(c.tx, "lease", func(_, value []byte) error {
 		l := &leasepb.Lease{}
 		if err := proto.Unmarshal(value, l); err != nil {
 			return fmt.Errorf("the file is damaged: a lease: %w", err)
@@ -150,11 +154,7 @@ func (c *Content) Leases(visit func(id int64, rec regionpb.LeaseRecord) error) e
 // Settings returns the records of SettingBuckets.
 func (c *Content) Settings() (settings []pdpb.Setting, err error) {
 	for _, name := range SettingBuckets {
-		b := c.tx.Bucket([]byte(name))
-		if b == nil {
-			continue
-		}
-		if err := b.ForEach(func(k, v []byte) error {
+		if err := ForEach(c.tx, name, func(k, v []byte) error {
 			if err := CheckSetting(name, k, v); err != nil {
 				return fmt.Errorf("the file is damaged: record %q of %s: %w", k, name, err)
 			}
