@@ -2,6 +2,7 @@ package objstore
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -60,7 +61,7 @@ func (e encrypted) Open(ctx context.Context, name string) (io.ReadCloser, error)
 	if err != nil {
 		return nil, err
 	}
-	plain, err := e.decrypt(bufio.NewReader(stored))
+	plain, err := e.keys.Decrypt(stored)
 	if err != nil {
 		return nil, errors.Join(err, stored.Close())
 	}
@@ -70,20 +71,37 @@ func (e encrypted) Open(ctx context.Context, name string) (io.ReadCloser, error)
 	}{plain, stored}, nil
 }
 
-func (e encrypted) decrypt(r *bufio.Reader) (io.Reader, error) {
+// Encrypt returns data as Encrypted would store it, for callers that join several pieces in one object.
+func (k Keys) Encrypt(data []byte) ([]byte, error) {
+	if !k.Encrypts() {
+		return data, nil
+	}
+	var out bytes.Buffer
+	w, err := age.Encrypt(&out, k.recipients...)
+	if err != nil {
+		return nil, err
+	}
+	_, err = w.Write(data)
+	err = errors.Join(err, w.Close())
+	return out.Bytes(), err
+}
+
+// Decrypt reverses Encrypt, with the errors of Open on an encrypted store.
+func (k Keys) Decrypt(stored io.Reader) (io.Reader, error) {
+	r := bufio.NewReader(stored)
 	start, err := r.Peek(len(ageMagic))
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
 	switch isAge := string(start) == ageMagic; {
-	case !isAge && e.keys.Encrypts():
+	case !isAge && k.Encrypts():
 		return nil, ErrNotEncrypted
 	case !isAge:
 		return r, nil
-	case !e.keys.Decrypts():
+	case !k.Decrypts():
 		return nil, ErrKeyMissing
 	}
-	plain, err := age.Decrypt(r, e.keys.identities...)
+	plain, err := age.Decrypt(r, k.identities...)
 	if _, wrong := errors.AsType[*age.NoIdentityMatchError](err); wrong {
 		return nil, ErrWrongKey
 	}
