@@ -9,8 +9,11 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	etcdauth "go.etcd.io/etcd/server/v3/auth"
 	"golang.org/x/crypto/bcrypt"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"braid/gateway/auth"
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/router"
 )
@@ -198,32 +201,39 @@ type authServer struct {
 	pb.UnsafeAuthServer
 }
 
-// bounded runs something for the time of a request, and returns the header for the revision that it returns.
-func (a authServer) bounded(ctx context.Context, do func(ctx context.Context) (int64, error)) (*pb.ResponseHeader, error) {
-	rctx, cancel := context.WithTimeout(ctx, a.s.cfg.RequestTimeout)
+// authResponse runs do for the time of a request, and gives its response the header for the revision that it returns.
+func authResponse[Resp proto.Message](ctx context.Context, s *Server, do func(context.Context) (Resp, mvcc.Revision, error)) (Resp, error) {
+	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
-	rev, err := do(rctx)
+	resp, rev, err := do(rctx)
 	if err != nil {
-		return nil, toStatus(timeUp(err, rctx, ctx))
+		var none Resp
+		return none, toStatus(timeUp(err, rctx, ctx))
 	}
-	h := &pb.ResponseHeader{Revision: rev}
-	a.s.header.fill(h)
-	return h, nil
+	m := resp.ProtoReflect() // every response of the service has this field, but no setter for it
+	m.Set(m.Descriptor().Fields().ByName("header"), protoreflect.ValueOfMessage(s.header.at(rev).ProtoReflect()))
+	return resp, nil
 }
 
-// change changes users and roles, as root.
-func (a authServer) change(ctx context.Context, do func(etcdauth.AuthStore) error) (*pb.ResponseHeader, error) {
-	return a.bounded(ctx, func(ctx context.Context) (int64, error) {
-		rev, err := a.s.cfg.Auth.Change(ctx, do)
-		return int64(rev), err
+// changeUsers changes users and roles, as root.
+func changeUsers[Req, Resp proto.Message](ctx context.Context, s *Server, r Req, do func(etcdauth.AuthStore, Req) (Resp, error)) (Resp, error) {
+	return authResponse(ctx, s, func(ctx context.Context) (resp Resp, rev mvcc.Revision, err error) {
+		rev, err = s.cfg.Auth.Change(ctx, func(as etcdauth.AuthStore) (err error) {
+			resp, err = do(as, r)
+			return err
+		})
+		return resp, rev, err
 	})
 }
 
-// look reads users and roles.
-func (a authServer) look(ctx context.Context, do func(asks) error) (*pb.ResponseHeader, error) {
-	return a.bounded(ctx, func(ctx context.Context) (int64, error) {
-		rev, err := a.s.cfg.Auth.Read(ctx, func(v *auth.View, info *etcdauth.AuthInfo) error { return do(asks{view: v, info: info}) })
-		return int64(rev), err
+// readUsers reads users and roles.
+func readUsers[Resp proto.Message](ctx context.Context, s *Server, do func(asks) (Resp, error)) (Resp, error) {
+	return authResponse(ctx, s, func(ctx context.Context) (resp Resp, rev mvcc.Revision, err error) {
+		rev, err = s.cfg.Auth.Read(ctx, func(v *auth.View, info *etcdauth.AuthInfo) (err error) {
+			resp, err = do(asks{view: v, info: info})
+			return err
+		})
+		return resp, rev, err
 	})
 }
 
@@ -233,39 +243,26 @@ func (a authServer) hashed(password string) (string, error) {
 	return base64.StdEncoding.EncodeToString(h), err
 }
 
-func (a authServer) AuthEnable(ctx context.Context, _ *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) error { return as.AuthEnable() })
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AuthEnableResponse{Header: h}, nil
+func (a authServer) AuthEnable(ctx context.Context, r *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
+	return changeUsers(ctx, a.s, r, func(as etcdauth.AuthStore, _ *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
+		return &pb.AuthEnableResponse{}, as.AuthEnable()
+	})
 }
 
-func (a authServer) AuthDisable(ctx context.Context, _ *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) error {
+func (a authServer) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
+	return changeUsers(ctx, a.s, r, func(as etcdauth.AuthStore, _ *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
 		as.AuthDisable()
-		return nil
+		return &pb.AuthDisableResponse{}, nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AuthDisableResponse{Header: h}, nil
 }
 
 func (a authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
-	resp := &pb.AuthStatusResponse{}
-	h, err := a.look(ctx, func(q asks) error {
-		resp.Enabled, resp.AuthRevision = q.view.IsAuthEnabled(), q.view.Revision()
-		return nil
+	return readUsers(ctx, a.s, func(q asks) (*pb.AuthStatusResponse, error) {
+		return &pb.AuthStatusResponse{Enabled: q.view.IsAuthEnabled(), AuthRevision: q.view.Revision()}, nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
 }
 
-func (a authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (resp *pb.AuthUserAddResponse, err error) {
+func (a authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (_ *pb.AuthUserAddResponse, err error) {
 	if err := checkName(r.Name); err != nil {
 		return nil, err
 	}
@@ -274,177 +271,81 @@ func (a authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (resp
 			return nil, toStatus(err)
 		}
 	}
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) (err error) {
-		resp, err = as.UserAdd(r)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
+	return changeUsers(ctx, a.s, r, etcdauth.AuthStore.UserAdd)
 }
 
-func (a authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) (resp *pb.AuthUserChangePasswordResponse, err error) {
+func (a authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) (_ *pb.AuthUserChangePasswordResponse, err error) {
 	if r.Password != "" {
 		if r.HashedPassword, err = a.hashed(r.Password); err != nil {
 			return nil, toStatus(err)
 		}
 	}
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) (err error) {
-		resp, err = as.UserChangePassword(r)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
+	return changeUsers(ctx, a.s, r, etcdauth.AuthStore.UserChangePassword)
 }
 
-func (a authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (resp *pb.AuthUserGetResponse, err error) {
-	h, err := a.look(ctx, func(q asks) (err error) {
+func (a authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb.AuthUserGetResponse, error) {
+	return readUsers(ctx, a.s, func(q asks) (*pb.AuthUserGetResponse, error) {
 		if err := q.may(auth.Monitor); err != nil && r.Name != q.info.Username {
-			return err
+			return nil, err
 		}
-		resp, err = q.view.UserGet(r)
-		return err
+		return q.view.UserGet(r)
 	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
 }
 
-func (a authServer) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (resp *pb.AuthRoleGetResponse, err error) {
-	h, err := a.look(ctx, func(q asks) (err error) {
+func (a authServer) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*pb.AuthRoleGetResponse, error) {
+	return readUsers(ctx, a.s, func(q asks) (*pb.AuthRoleGetResponse, error) {
 		if err := q.may(auth.Monitor); err != nil && !q.view.HasRole(q.info.Username, r.Role) {
-			return err
+			return nil, err
 		}
-		resp, err = q.view.RoleGet(r)
-		return err
+		return q.view.RoleGet(r)
 	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
 }
 
-func (a authServer) UserList(ctx context.Context, r *pb.AuthUserListRequest) (resp *pb.AuthUserListResponse, err error) {
-	h, err := a.look(ctx, func(q asks) (err error) {
+func (a authServer) UserList(ctx context.Context, r *pb.AuthUserListRequest) (*pb.AuthUserListResponse, error) {
+	return readUsers(ctx, a.s, func(q asks) (*pb.AuthUserListResponse, error) {
 		if err := q.may(auth.Monitor); err != nil {
-			return err
+			return nil, err
 		}
-		resp, err = q.view.UserList(r)
-		return err
+		return q.view.UserList(r)
 	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
 }
 
-func (a authServer) RoleList(ctx context.Context, r *pb.AuthRoleListRequest) (resp *pb.AuthRoleListResponse, err error) {
-	h, err := a.look(ctx, func(q asks) (err error) {
+func (a authServer) RoleList(ctx context.Context, r *pb.AuthRoleListRequest) (*pb.AuthRoleListResponse, error) {
+	return readUsers(ctx, a.s, func(q asks) (*pb.AuthRoleListResponse, error) {
 		if err := q.may(auth.Monitor); err != nil {
-			return err
+			return nil, err
 		}
-		resp, err = q.view.RoleList(r)
-		return err
+		return q.view.RoleList(r)
 	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
 }
 
-func (a authServer) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest) (resp *pb.AuthUserDeleteResponse, err error) {
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) (err error) {
-		resp, err = as.UserDelete(r)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
+func (a authServer) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest) (*pb.AuthUserDeleteResponse, error) {
+	return changeUsers(ctx, a.s, r, etcdauth.AuthStore.UserDelete)
 }
 
-func (a authServer) UserGrantRole(ctx context.Context, r *pb.AuthUserGrantRoleRequest) (resp *pb.AuthUserGrantRoleResponse, err error) {
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) (err error) {
-		resp, err = as.UserGrantRole(r)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
+func (a authServer) UserGrantRole(ctx context.Context, r *pb.AuthUserGrantRoleRequest) (*pb.AuthUserGrantRoleResponse, error) {
+	return changeUsers(ctx, a.s, r, etcdauth.AuthStore.UserGrantRole)
 }
 
-func (a authServer) UserRevokeRole(ctx context.Context, r *pb.AuthUserRevokeRoleRequest) (resp *pb.AuthUserRevokeRoleResponse, err error) {
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) (err error) {
-		resp, err = as.UserRevokeRole(r)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
+func (a authServer) UserRevokeRole(ctx context.Context, r *pb.AuthUserRevokeRoleRequest) (*pb.AuthUserRevokeRoleResponse, error) {
+	return changeUsers(ctx, a.s, r, etcdauth.AuthStore.UserRevokeRole)
 }
 
-func (a authServer) RoleAdd(ctx context.Context, r *pb.AuthRoleAddRequest) (resp *pb.AuthRoleAddResponse, err error) {
+func (a authServer) RoleAdd(ctx context.Context, r *pb.AuthRoleAddRequest) (*pb.AuthRoleAddResponse, error) {
 	if err := checkName(r.Name); err != nil {
 		return nil, err
 	}
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) (err error) {
-		resp, err = as.RoleAdd(r)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
+	return changeUsers(ctx, a.s, r, etcdauth.AuthStore.RoleAdd)
 }
 
-func (a authServer) RoleDelete(ctx context.Context, r *pb.AuthRoleDeleteRequest) (resp *pb.AuthRoleDeleteResponse, err error) {
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) (err error) {
-		resp, err = as.RoleDelete(r)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
+func (a authServer) RoleDelete(ctx context.Context, r *pb.AuthRoleDeleteRequest) (*pb.AuthRoleDeleteResponse, error) {
+	return changeUsers(ctx, a.s, r, etcdauth.AuthStore.RoleDelete)
 }
 
-func (a authServer) RoleGrantPermission(ctx context.Context, r *pb.AuthRoleGrantPermissionRequest) (resp *pb.AuthRoleGrantPermissionResponse, err error) {
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) (err error) {
-		resp, err = as.RoleGrantPermission(r)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
+func (a authServer) RoleGrantPermission(ctx context.Context, r *pb.AuthRoleGrantPermissionRequest) (*pb.AuthRoleGrantPermissionResponse, error) {
+	return changeUsers(ctx, a.s, r, etcdauth.AuthStore.RoleGrantPermission)
 }
 
-func (a authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRevokePermissionRequest) (resp *pb.AuthRoleRevokePermissionResponse, err error) {
-	h, err := a.change(ctx, func(as etcdauth.AuthStore) (err error) {
-		resp, err = as.RoleRevokePermission(r)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
+func (a authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRevokePermissionRequest) (*pb.AuthRoleRevokePermissionResponse, error) {
+	return changeUsers(ctx, a.s, r, etcdauth.AuthStore.RoleRevokePermission)
 }
