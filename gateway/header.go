@@ -26,14 +26,10 @@ func (h header) at(rev mvcc.Revision) *pb.ResponseHeader {
 
 // local returns a header for what is answered from this node's own knowledge.
 func (h header) local() *pb.ResponseHeader {
-	rh := &pb.ResponseHeader{Revision: h.cluster.Revision()}
-	h.fill(rh)
-	return rh
+	return h.at(mvcc.Revision(h.cluster.Revision()))
 }
 
 // bare returns a header without a revision, as the cluster service has it.
 func (h header) bare() *pb.ResponseHeader {
-	rh := &pb.ResponseHeader{}
-	h.fill(rh)
-	return rh
+	return h.at(0)
 }

@@ -56,14 +56,12 @@ func (m *maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*p
 		return nil, toStatus(err)
 	}
 	m.s.metrics.hashes.Observe(time.Since(began).Seconds())
-	resp := &pb.HashKVResponse{
-		Header:          &pb.ResponseHeader{Revision: int64(h.Revision)},
+	return &pb.HashKVResponse{
+		Header:          m.s.header.at(h.Revision),
 		Hash:            h.Hash,
 		CompactRevision: int64(h.Floor),
 		HashRevision:    int64(h.At),
-	}
-	m.s.header.fill(resp.Header)
-	return resp, nil
+	}, nil
 }
 
 // Hash is etcd's checksum of its whole backend file. There is no such file here; the nearest thing
@@ -78,9 +76,7 @@ func (m *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.Ha
 		return nil, toStatus(err)
 	}
 	m.s.metrics.fullHashes.Observe(time.Since(began).Seconds())
-	resp := &pb.HashResponse{Header: &pb.ResponseHeader{Revision: int64(h.Revision)}, Hash: h.Hash}
-	m.s.header.fill(resp.Header)
-	return resp, nil
+	return &pb.HashResponse{Header: m.s.header.at(h.Revision), Hash: h.Hash}, nil
 }
 
 // Alarm lists, raises and clears alarms. While there is no space nothing is put; while members differ nothing is written.
