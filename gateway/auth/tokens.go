@@ -29,12 +29,7 @@ func tokensSince(v *View, kept map[string]pdpb.Fence) map[string]pdpb.Fence {
 	if !v.on {
 		return nil
 	}
-	since := map[string]pdpb.Fence{}
-	for name := range v.records.values {
-		if user, ok := strings.CutPrefix(name, userPrefix); ok {
-			since[user] = v.fence
-		}
-	}
+	since := usersSince(v, nil)
 	maps.Copy(since, kept)
 	return since
 }
