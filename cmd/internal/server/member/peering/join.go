@@ -208,6 +208,16 @@ func (s *Startup) listedPeers() (urls []string) {
 	return urls
 }
 
+// otherPeerURLs returns the peer URLs of the other members that a data directory lists.
+func otherPeerURLs(id *datadir.Identity) (urls []string) {
+	for _, m := range admission.Members(id) {
+		if m.ID != id.StoreID {
+			urls = append(urls, m.PeerURLs...)
+		}
+	}
+	return urls
+}
+
 func describe(ctx context.Context, dial transport.Config, urls []string) iter.Seq[peerDescription] {
 	return requestAll(ctx, dial, urls, &admissionpb.Request{})
 }

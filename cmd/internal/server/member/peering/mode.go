@@ -29,13 +29,7 @@ func (s *Startup) checkMode(ctx context.Context, id *datadir.Identity) error {
 }
 
 func (s *Startup) peerConverted(ctx context.Context, id *datadir.Identity) bool {
-	var urls []string
-	for _, m := range admission.Members(id) {
-		if m.ID != id.StoreID {
-			urls = append(urls, m.PeerURLs...)
-		}
-	}
-	for r := range describe(ctx, s.Dial, urls) {
+	for r := range describe(ctx, s.Dial, otherPeerURLs(id)) {
 		peer, err := admission.Described(r.description)
 		if r.err == nil && err == nil && peer.ClusterID == id.ClusterID && peer.Terms == id.Terms && peer.Converted() {
 			return true

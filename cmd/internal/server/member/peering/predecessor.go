@@ -21,13 +21,7 @@ import (
 
 // CheckForce refuses --force-new-cluster on a member whose cluster has a leader, before the directory is changed.
 func (s *Startup) CheckForce(ctx context.Context, id *datadir.Identity) error {
-	var urls []string
-	for _, m := range admission.Members(id) {
-		if m.ID != id.StoreID {
-			urls = append(urls, m.PeerURLs...)
-		}
-	}
-	return s.checkPredecessor(ctx, id.ClusterID, id.Descendant(urls), "nothing was changed, so remove --force-new-cluster to run as its member again")
+	return s.checkPredecessor(ctx, id.ClusterID, id.Descendant(otherPeerURLs(id)), "nothing was changed, so remove --force-new-cluster to run as its member again")
 }
 
 // checkRecovered refuses the first start of a recovered member whose old cluster has a leader.

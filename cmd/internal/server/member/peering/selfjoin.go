@@ -36,14 +36,8 @@ func (s *Startup) selfJoin(ctx context.Context, previous datadir.Identity) (data
 	}
 	applicant := s.applicant(previous.Claim)
 	if previous.Claim != 0 {
-		var urls []string
-		for _, m := range admission.Members(&previous) {
-			if m.ID != previous.StoreID {
-				urls = append(urls, m.PeerURLs...)
-			}
-		}
 		applicant.ClusterID, applicant.Member = previous.ClusterID, previous.StoreID
-		return s.join(ctx, applicant, urls)
+		return s.join(ctx, applicant, otherPeerURLs(&previous))
 	}
 	joiner, err := join.New(s.Flags, s.ownURLs(), s.checkJoinable)
 	if err != nil {
