@@ -15,6 +15,7 @@ import (
 	"braid/cmd/internal/backup/restore"
 	"braid/cmd/internal/base/config"
 	"braid/cmd/internal/base/disk/datadir"
+	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/oracle"
 	"braid/cmd/internal/server/member/admission"
 	"braid/cmd/internal/server/member/peering"
@@ -202,10 +203,8 @@ func (n *Node) join(ctx context.Context) error {
 		default:
 		}
 		n.log.Warn("failed to register this member; retrying", zap.Duration("waited", time.Since(began)), zap.Error(err))
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := task.Sleep(ctx, 100*time.Millisecond); err != nil {
+			return err
 		}
 	}
 	if err := n.peering.Registered(func() bool { return n.current() == 1 }); err != nil { // a new cluster's revision

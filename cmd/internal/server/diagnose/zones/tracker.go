@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/peercall"
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
@@ -81,10 +82,7 @@ func (t *Tracker) PeerChanged(id raftid.StoreID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.stale[id] = true
-	select {
-	case t.changed <- struct{}{}:
-	default:
-	}
+	task.Wake(t.changed)
 }
 
 // Zone returns the last known zone of a member, or "".

@@ -23,6 +23,7 @@ import (
 
 	"braid/cmd/internal/base/disk/datadir"
 	"braid/cmd/internal/base/disk/dirhandle"
+	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/server/member/admission"
 	"braid/internal/raftid"
 	"braid/internal/rpcid"
@@ -192,10 +193,7 @@ func (a *Agent) Admit(peer raftid.StoreID) error {
 
 // Wake makes the agent read the directory. It does not block.
 func (a *Agent) Wake() {
-	select {
-	case a.wake <- struct{}{}:
-	default:
-	}
+	task.Wake(a.wake)
 }
 
 // Learn adopts a committed table, if it is newer, before it returns.
