@@ -50,6 +50,16 @@ func (g *Group) Close() {
 // Sleep waits for d. It fails if ctx ends first, or has ended.
 func Sleep(ctx context.Context, d time.Duration) error { return backoff.Sleep(ctx, d) }
 
+// Poll waits until done reports true, asking at once and then after each pause. It fails if ctx ends first.
+func Poll(ctx context.Context, pause time.Duration, done func() bool) error {
+	for !done() {
+		if err := Sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Wake signals a loop through a channel with a buffer of one. It does not block.
 func Wake(ch chan<- struct{}) {
 	select {

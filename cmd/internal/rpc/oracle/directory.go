@@ -14,12 +14,8 @@ func (o *Oracle) AwaitDirectory(ctx context.Context, cut pdpb.Cut) error {
 	if err := o.AwaitCut(ctx, cut); err != nil || o.PDGroup().HasRole(o.cfg.Self, pdpb.Voter) {
 		return err
 	}
-	for {
-		if _, current := o.Client.DirectoryThrough(cut); current {
-			return nil
-		}
-		if err := task.Sleep(ctx, time.Millisecond); err != nil {
-			return err
-		}
-	}
+	return task.Poll(ctx, time.Millisecond, func() bool {
+		_, current := o.Client.DirectoryThrough(cut)
+		return current
+	})
 }

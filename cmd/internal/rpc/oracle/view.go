@@ -67,10 +67,5 @@ func (o *Oracle) AwaitCut(ctx context.Context, cut pdpb.Cut) error {
 		return nil
 	}
 	o.WantMark(cut)
-	for o.Mark().Cut < cut {
-		if err := task.Sleep(ctx, 5*time.Millisecond); err != nil {
-			return err
-		}
-	}
-	return nil
+	return task.Poll(ctx, 5*time.Millisecond, func() bool { return o.Mark().Cut >= cut })
 }

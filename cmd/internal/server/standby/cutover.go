@@ -290,18 +290,13 @@ func (c *cutOver) catchUp(ctx context.Context) error {
 
 // awaitMembers waits for the other members that respond, because one that lags would refuse the switched clients.
 func (c *cutOver) awaitMembers(ctx context.Context, head mvcc.Revision) error {
-	for {
+	return task.Poll(ctx, pollEvery, func() bool {
 		reports, _ := statusCall.CallAll(ctx, c.s.cfg.Peers, c.s.cfg.Peers.LivePeers(), peercall.None{})
 		maps.DeleteFunc(reports, func(_ raftid.StoreID, r *standbypb.StatusResponse) bool {
 			return r.State.Complete() && r.Revision >= int64(head)
 		})
-		if len(reports) == 0 {
-			return nil
-		}
-		if err := task.Sleep(ctx, pollEvery); err != nil {
-			return err
-		}
-	}
+		return len(reports) == 0
+	})
 }
 
 // checkAlarms refuses a source that is corrupt, or fenced by another standby, and a standby that could not serve.

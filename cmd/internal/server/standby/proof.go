@@ -79,10 +79,8 @@ func (p *proof) compareChanges(ctx context.Context, stream *changes.Stream) erro
 
 // await returns once the changes through rev are applied and equal.
 func (p *proof) await(ctx context.Context, rev mvcc.Revision) error {
-	for mvcc.Revision(p.compared.Load()) < rev {
-		if err := task.Sleep(ctx, waitEvery); err != nil {
-			return err
-		}
+	if err := task.Poll(ctx, waitEvery, func() bool { return mvcc.Revision(p.compared.Load()) >= rev }); err != nil {
+		return err
 	}
 	return p.replica.WaitRevision(ctx, rev)
 }

@@ -109,10 +109,5 @@ func (s *Service) view() (placement.View, bool) {
 
 // await polls a condition on local state. Requests are rare, and the conditions span several sources of change.
 func await(ctx context.Context, done func() bool) error {
-	for !done() {
-		if err := task.Sleep(ctx, 5*time.Millisecond); err != nil {
-			return err
-		}
-	}
-	return nil
+	return task.Poll(ctx, 5*time.Millisecond, done)
 }
