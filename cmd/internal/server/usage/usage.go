@@ -14,12 +14,12 @@ import (
 	"sync"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/internal/base/keyset"
 	"braid/cmd/internal/base/task"
 	"braid/cmd/internal/rpc/peercall"
 	"braid/cmd/internal/server/usage/usagepb"
@@ -222,13 +222,6 @@ func (s *Service) Scan(ctx context.Context, q Query) (*usagepb.Report, error) {
 	return r, nil
 }
 
-func prefixSpan(prefix []byte) mvcc.Span {
-	if end := clientv3.GetPrefixRangeEnd(string(prefix)); end != "\x00" {
-		return mvcc.Span{Start: prefix, End: []byte(end)}
-	}
-	return mvcc.Span{Start: prefix}
-}
-
 // divide cuts a query's keys at the regions' boundaries. The spans cover them whatever the directory says.
 func divide(q Query, regions []pdpb.Descriptor) (spans []mvcc.Span) {
 	cut := func(span mvcc.Span) {
@@ -240,10 +233,10 @@ func divide(q Query, regions []pdpb.Descriptor) (spans []mvcc.Span) {
 			spans = append(spans, span)
 		}
 	}
-	rest := prefixSpan(q.Prefix)
+	rest := keyset.Under(q.Prefix)
 	for _, excluded := range q.Exclude {
 		cut(mvcc.Span{Start: rest.Start, End: excluded})
-		if rest.Start = prefixSpan(excluded).End; rest.Start == nil {
+		if rest.Start = keyset.Under(excluded).End; rest.Start == nil {
 			return spans
 		}
 	}
