@@ -182,12 +182,7 @@ func Remove(pattern string) Command {
 // Quotas returns a function that finds a key's quota as the nodes do, or nil if no limit sets a size. The function
 // returns a size of zero for a key without a quota.
 func (l Listing) Quotas() func(key []byte) (prefix, pattern string, size int64) {
-	quotas := table{}
-	for _, limit := range l.Limits {
-		if limit.Values.Size > 0 {
-			quotas.add(&rule{Limit: limit})
-		}
-	}
+	quotas := quotaTable(l.Limits)
 	if len(quotas) == 0 {
 		return nil
 	}
