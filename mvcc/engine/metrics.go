@@ -35,17 +35,13 @@ type Metrics struct {
 	LiveKeys       int64
 	DiskBytes      int64
 	MemTableBytes  int64
-	MemTables      int64 // the one that takes writes and those that wait for their flush
 	L0Sublevels    int64
 	ReadAmp        int64
 	CacheBytes     int64
-	CacheHits      int64
-	CacheMisses    int64
 	Flushes        int64
 	FlushedBytes   int64
 	Compactions    int64
 	CompactedBytes int64
-	CompactionDebt int64 // estimated bytes that compactions still have to move
 	WriteStalls    int64
 	Stalled        bool
 	WastedSteps    int64 // of reads, over deleted and overwritten records
@@ -61,15 +57,11 @@ func (e *Engine) Metrics() Metrics {
 		LiveKeys:       e.LiveKeys(),
 		DiskBytes:      diskBytes(m),
 		MemTableBytes:  int64(m.MemTable.Size),
-		MemTables:      m.MemTable.Count,
 		L0Sublevels:    int64(m.Levels[0].Sublevels),
 		ReadAmp:        int64(m.ReadAmp()),
 		CacheBytes:     m.BlockCache.Size,
-		CacheHits:      m.BlockCache.Hits,
-		CacheMisses:    m.BlockCache.Misses,
 		Flushes:        m.Flush.Count,
 		Compactions:    m.Compact.Count,
-		CompactionDebt: int64(m.Compact.EstimatedDebt),
 		WriteStalls:    e.pressure.total.Load() + e.pressure.depths.Load(),
 		Stalled:        e.Stalled(),
 		WastedSteps:    e.waste.steps.Load(),
