@@ -66,12 +66,10 @@ type operation struct {
 type operations struct {
 	first []operation
 	count int
-	limit int // of first
 }
 
 // operationsOf describes a request. For a transaction, that includes its compares and both branches.
 func operationsOf(req any) (ops operations) {
-	ops.limit = loggedOperationsMax
 	ops.collect(req)
 	return ops
 }
@@ -99,21 +97,12 @@ func (o *operations) collect(req any) {
 
 func (o *operations) collectBranch(branch []*pb.RequestOp) {
 	for _, op := range branch {
-		switch r := op.GetRequest().(type) {
-		case *pb.RequestOp_RequestRange:
-			o.collect(r.RequestRange)
-		case *pb.RequestOp_RequestPut:
-			o.collect(r.RequestPut)
-		case *pb.RequestOp_RequestDeleteRange:
-			o.collect(r.RequestDeleteRange)
-		case *pb.RequestOp_RequestTxn:
-			o.collect(r.RequestTxn)
-		}
+		o.collect(requestOf(op))
 	}
 }
 
 func (o *operations) add(op operation, key, end []byte) {
-	if o.count++; o.count <= o.limit {
+	if o.count++; o.count <= loggedOperationsMax {
 		op.Key, op.End = readableKey(key), readableKey(end)
 		o.first = append(o.first, op)
 	}
