@@ -43,13 +43,9 @@ func (c *Cluster) zonesDown() (findings []Finding) {
 		if slices.ContainsFunc(members, func(m *doctorpb.Member) bool { return m.Report != nil || c.up[m.Id] }) {
 			continue
 		}
-		var names []string
-		for _, m := range members {
-			names = append(names, name(m))
-		}
 		findings = append(findings, Finding{
 			Code: "zone-down", Severity: Warning, Area: Placement, Zone: Printable(z), Summary: "zone " + Printable(z) + " is down",
-			Evidence: []string{"no reporting node hears from any member known to be in it: " + strings.Join(names, ", ")},
+			Evidence: []string{"no reporting node hears from any member known to be in it: " + strings.Join(namesOf(members), ", ")},
 			Next:     []Step{{"Check the zone's power and network first. Until it is back, ask before you stop another member.", "braid store ok-to-stop MEMBER"}},
 		})
 	}
