@@ -70,7 +70,6 @@ type request struct {
 type proposal struct {
 	index, term uint64
 	at          time.Duration
-	bytes       int
 	requests    []request
 }
 
@@ -79,7 +78,6 @@ type Status struct {
 	Role         order.Role
 	Opened       bool // it leads and its term's opening entry is applied
 	Applied      uint64
-	AppliedTerm  uint64
 	Mark         pdpb.Mark
 	Regions      int
 	Held         int // items no region has sealed
@@ -492,7 +490,7 @@ func (r *Replica) propose(h raftstore.Handle) {
 		r.cutter.Proposed(cut, index)
 		r.early.proposed(index, cut, entry)
 		r.cutPace.begin()
-		p := proposal{index: index, term: term, bytes: len(data), requests: append([]request(nil), r.queue[:n]...)}
+		p := proposal{index: index, term: term, requests: append([]request(nil), r.queue[:n]...)}
 		if r.cfg.Now != nil {
 			p.at = r.cfg.Now()
 		}
@@ -559,7 +557,7 @@ func (r *Replica) publish() {
 		r.directory.Store(r.machine.Directory())
 	}
 	s := Status{
-		Role: r.orderRole(), Opened: r.cutter.Opened(), Applied: r.applied, AppliedTerm: r.appliedTerm,
+		Role: r.orderRole(), Opened: r.cutter.Opened(), Applied: r.applied,
 		Mark: r.machine.Core().Mark(), Regions: r.machine.Core().Regions(), Held: r.machine.Core().Held(),
 		Bootstrapped: r.machine.Bootstrapped(), Undecided: r.early.stoppedAt != nil, Awaited: r.early.awaited(),
 	}
