@@ -12,7 +12,6 @@ import (
 type todo struct {
 	piles []*pile // none is empty; whichever something was taken from goes to the end
 	by    map[pileKey]*pile
-	n     int // actions
 }
 
 // pileKey is what actions have in common that may be carried out together: leases whose ends share a fate
@@ -45,7 +44,6 @@ func (t *todo) add(list []Action) {
 		}
 		p.actions = append(p.actions, a)
 	}
-	t.n += len(list)
 }
 
 // take takes the first actions off a pile that still stand, at most so many, and drops those before them that
@@ -58,7 +56,6 @@ func (t *todo) take(at, most int, stands func(*Action) bool) (list []Action) {
 			list = append(list, p.actions[n])
 		}
 	}
-	t.n -= n
 	p.actions = p.actions[n:]
 	t.piles = slices.Delete(t.piles, at, at+1)
 	if len(p.actions) > 0 {
