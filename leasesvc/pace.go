@@ -191,15 +191,20 @@ func (p *pace) begin(list []Action, now time.Duration) *flight {
 func (p *pace) count(f *flight, n int) {
 	if !f.trial {
 		p.young += n * f.cost
-		p.sharing.count(f.group, n)
+		addCount(p.sharing.running, f.group, n)
 		return
 	}
 	p.trials += n
 	for i := range f.spans {
-		k := string(f.spans[i].Start)
-		if p.trying[k] += n; p.trying[k] == 0 {
-			delete(p.trying, k)
-		}
+		addCount(p.trying, string(f.spans[i].Start), n)
+	}
+}
+
+// addCount changes a count, and forgets it at zero.
+func addCount[K comparable](counts map[K]int, key K, n int) {
+	counts[key] += n
+	if counts[key] == 0 {
+		delete(counts, key)
 	}
 }
 
@@ -219,11 +224,9 @@ func (p *pace) end(f *flight, ok bool) {
 		p.alone--
 	}
 	if f.alone {
-		if p.again[f.group]--; p.again[f.group] == 0 {
-			delete(p.again, f.group)
-		}
-	} else if p.groups[f.group] -= f.leases; p.groups[f.group] == 0 {
-		delete(p.groups, f.group)
+		addCount(p.again, f.group, -1)
+	} else {
+		addCount(p.groups, f.group, -f.leases)
 	}
 }
 

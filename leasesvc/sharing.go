@@ -48,11 +48,3 @@ func (s *sharing) observe(took time.Duration) {
 func (s *sharing) admits(a *Action) bool {
 	return s.on || a.Kind != Expire || s.running[a.Group] < singlesPerGroup
 }
-
-// count adds n running expiries to a group.
-func (s *sharing) count(group uint64, n int) {
-	s.running[group] += n
-	if s.running[group] == 0 {
-		delete(s.running, group)
-	}
-}
