@@ -154,21 +154,13 @@ func encodePage(page []Timer, next int, wait bool) []byte {
 }
 
 func decodePage(data []byte) (page []Timer, next int, wait bool, err error) {
-	read := func() int64 {
-		v, n := binary.Varint(data)
-		if n <= 0 {
-			data, err = nil, errBatch
-			return 0
-		}
-		data = data[n:]
-		return v
+	d := pdpb.NewDec(data)
+	next = int(d.Varint())
+	for d.More() {
+		page = append(page, Timer{ID: d.Varint(), Grant: uint64(d.Varint()), Left: time.Duration(d.Varint()), Idle: time.Duration(d.Varint())})
 	}
-	next = int(read())
-	for len(data) > 0 {
-		page = append(page, Timer{ID: read(), Grant: uint64(read()), Left: time.Duration(read()), Idle: time.Duration(read())})
-	}
-	if err != nil {
-		return nil, 0, false, err
+	if d.Failed() {
+		return nil, 0, false, errBatch
 	}
 	return page, next, next < 0, nil
 }

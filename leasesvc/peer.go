@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"braid/internal/raftid"
+	"braid/pd/pdpb"
 )
 
 // Requests to another node travel in batches, one at a time: what arrives meanwhile makes the next. There is no
@@ -108,19 +109,15 @@ func (p *peers) send(to raftid.StoreID, q *peer) {
 var errBatch = errors.New("leasesvc: malformed batch")
 
 func decodeAnswers(data []byte, n int) ([]answer, error) {
+	d := pdpb.NewDec(data)
 	list := make([]answer, n)
 	for i := range list {
-		if len(data) < 2 || data[0] > byte(forget) {
+		list[i] = answer{Outcome(d.Byte()), d.Varint()}
+		if list[i].out > forget {
 			return nil, errBatch
 		}
-		v, k := binary.Varint(data[1:])
-		if k <= 0 {
-			return nil, errBatch
-		}
-		list[i] = answer{Outcome(data[0]), v}
-		data = data[1+k:]
 	}
-	if len(data) != 0 {
+	if d.Failed() || d.More() {
 		return nil, errBatch
 	}
 	return list, nil
