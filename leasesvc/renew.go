@@ -2,7 +2,6 @@ package leasesvc
 
 import (
 	"context"
-	"errors"
 
 	"braid/internal/raftid"
 	"braid/pd/pdpb"
@@ -134,8 +133,4 @@ func (s *Service) answerLocked(q request) (a answer) {
 		}
 	}
 	return a
-}
-
-func isCode(err error, code regionpb.Code) bool {
-	return errors.Is(err, regionpb.ErrorOf(code))
 }

@@ -3,6 +3,7 @@ package leasesvc
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -385,7 +386,7 @@ func (s *Service) Grant(ctx context.Context, id, ttl int64) (int64, int64, mvcc.
 			id = rand.Int64() // never negative, as etcd's own choice
 		}
 		rev, err := s.grant(ctx, id, ttl)
-		if !isCode(err, regionpb.LeaseExists) {
+		if !errors.Is(err, regionpb.ErrorOf(regionpb.LeaseExists)) {
 			return id, ttl, rev, err
 		}
 		id = 0
@@ -461,10 +462,7 @@ func (s *Service) List(ctx context.Context) ([]int64, mvcc.Revision, error) {
 	}
 	items := make([]item, len(list))
 	for i, l := range list {
-		items[i] = item{id: l.ID, ends: math.MaxInt64}
-		if d, ok := s.cfg.Store.LeaseHome(l.ID); ok {
-			items[i].home = d.ID
-		}
+		items[i] = item{id: l.ID, home: s.Region(l.ID), ends: math.MaxInt64}
 	}
 	s.mu.Lock()
 	for i := range items {
