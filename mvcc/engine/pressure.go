@@ -44,18 +44,10 @@ type pressure struct {
 	stallReason string
 }
 
-func (p *pressure) stall(begin bool) {
-	if begin {
-		p.stalls.Add(1)
-		p.total.Add(1)
-	} else {
-		p.stalls.Add(-1)
-	}
-}
-
 func (e *Engine) onStallBegin(info pebble.WriteStallBeginInfo) {
 	e.pressure.stallBegan, e.pressure.stallReason = time.Now(), info.Reason
-	e.pressure.stall(true)
+	e.pressure.stalls.Add(1)
+	e.pressure.total.Add(1)
 	e.o.Budget.Recheck()
 }
 
@@ -63,7 +55,7 @@ func (e *Engine) onStallEnd() {
 	if took := time.Since(e.pressure.stallBegan); took >= time.Second {
 		e.o.Logger.Warn("LSM write stall ended", zap.String("reason", e.pressure.stallReason), zap.Duration("took", took))
 	}
-	e.pressure.stall(false)
+	e.pressure.stalls.Add(-1)
 	e.notify.kick()
 }
 
