@@ -289,7 +289,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		Merger:   sumMerger,
 		// Pinned: Open upgrades the directory to this format, after which older builds cannot read it.
 		FormatMajorVersion:          pebble.FormatValueSeparation,
-		MaxOpenFiles:                openFilesMax(),
+		MaxOpenFiles:                OpenFilesMax(),
 		DisableWAL:                  true,
 		CacheSize:                   e.o.MemoryBytes(),
 		MemTableSize:                uint64(e.o.MemTableBytes),

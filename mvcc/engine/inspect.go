@@ -73,7 +73,7 @@ func Inspect(fs vfs.FS, dir string) (*Inspector, error) {
 
 func (in *Inspector) open(missing []string) (err error) {
 	in.popt = &pebble.Options{
-		FS: inspectedFS{&blobGuard{FS: in.fs}, missing}, Comparer: comparer, Merger: sumMerger, MaxOpenFiles: openFilesMax(),
+		FS: inspectedFS{&blobGuard{FS: in.fs}, missing}, Comparer: comparer, Merger: sumMerger, MaxOpenFiles: OpenFilesMax(),
 		ReadOnly: true, DisableWAL: true, DisableConsistencyCheck: true, DisableTableStats: true, CacheSize: 32 << 20,
 		Logger:        quietLogger{pebble.DefaultLogger},
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}}, // reads return it

@@ -2,5 +2,5 @@
 
 package engine
 
-// openFilesMax selects Pebble's default.
-func openFilesMax() int { return 0 }
+// OpenFilesMax returns 0, which selects Pebble's default, because the process's limit is unknown.
+func OpenFilesMax() int { return 0 }
