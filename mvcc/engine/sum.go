@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 
+	"braid/internal/cursor"
 	"braid/mvcc"
 )
 
@@ -78,18 +79,12 @@ func appendSum(dst []byte, t totals) []byte {
 }
 
 func decodeSum(enc []byte) (t totals, err error) {
-	rest := enc
-	for _, x := range []*int64{&t.bytes, &t.keys} {
-		if len(rest) == 0 && x == &t.keys {
-			break
-		}
-		v, n := binary.Varint(rest)
-		if n <= 0 {
-			return totals{}, fmt.Errorf("%w: sum % x", errBadValue, enc)
-		}
-		*x, rest = v, rest[n:]
+	r := cursor.New(enc)
+	t.bytes = r.Varint()
+	if r.More() {
+		t.keys = r.Varint()
 	}
-	if len(rest) > 0 {
+	if r.Failed() || r.More() {
 		return totals{}, fmt.Errorf("%w: sum % x", errBadValue, enc)
 	}
 	return t, nil
