@@ -207,11 +207,7 @@ func (c *gcChunk) walkIndex(index, _ *pebble.Iterator, cursor []byte) (next []by
 	c.resume = nil
 	index.SetBounds(cursor, appendIndexKey(nil, c.to+1, 0))
 	for ok := index.First(); ok; ok = index.Next() {
-		enc, err := index.ValueAndErr()
-		if err != nil {
-			return nil, err
-		}
-		key, err := decodePlain(enc)
+		key, err := indexedKey(index)
 		if err != nil {
 			return nil, err
 		}
