@@ -227,7 +227,7 @@ func (r reader) Records(kind mvcc.RecordKind, span mvcc.Span, fn func(k mvcc.Rec
 	return nil
 }
 
-// eachRecord calls fn with the engine's own encodings, valid during the call.
+// eachRecord calls fn with the engine's own encodings, valid during the call, until it returns false.
 func (r reader) eachRecord(kind mvcc.RecordKind, span mvcc.Span, fn func(key, value []byte) (bool, error)) error {
 	if span.Empty() {
 		return nil
@@ -236,12 +236,7 @@ func (r reader) eachRecord(kind mvcc.RecordKind, span mvcc.Span, fn func(key, va
 	if span.End != nil {
 		o.UpperBound = appendRecordPlace(nil, kind, span.End)
 	}
-	return r.each(&o, fn)
-}
-
-// each calls fn with every key between bounds until it returns false.
-func (r reader) each(o *pebble.IterOptions, fn func(key, value []byte) (bool, error)) error {
-	it, err := r.src.newIter(o)
+	it, err := r.src.newIter(&o)
 	if err != nil {
 		return err
 	}
