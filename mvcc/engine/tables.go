@@ -106,7 +106,6 @@ type slotSorter struct {
 	pairs    []pair
 	bytes    int64
 	bytesMax int64
-	runs     [][]sstable.ReadableFile
 	step     func(bytes int) error // is called for each record and comparison
 }
 
@@ -163,26 +162,25 @@ func (s *slotSorter) iterate() (pairIter, error) {
 			return nil, err
 		}
 	}
+	var runs [][]sstable.ReadableFile
 	for _, path := range s.t.paths {
 		f, err := s.t.fs.Open(path)
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("engine: stage: %w", err), s.closeRuns())
+			return nil, errors.Join(fmt.Errorf("engine: stage: %w", err), closeRuns(runs))
 		}
-		s.runs = append(s.runs, []sstable.ReadableFile{f})
+		runs = append(runs, []sstable.ReadableFile{f})
 	}
-	it, err := pebble.NewExternalIter(s.t.popt, &pebble.IterOptions{}, s.runs)
+	it, err := pebble.NewExternalIter(s.t.popt, &pebble.IterOptions{}, runs)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("engine: stage: %w", err), s.closeRuns())
+		return nil, errors.Join(fmt.Errorf("engine: stage: %w", err), closeRuns(runs))
 	}
-	s.runs = nil // the iterator closes them
-	return &pairRuns{it: it}, nil
+	return &pairRuns{it: it}, nil // the iterator closes the runs
 }
 
-func (s *slotSorter) closeRuns() (err error) {
-	for _, r := range s.runs {
+func closeRuns(runs [][]sstable.ReadableFile) (err error) {
+	for _, r := range runs {
 		err = errors.Join(err, r[0].Close())
 	}
-	s.runs = nil
 	return err
 }
 
