@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 
 	"braid/mvcc"
@@ -187,25 +188,10 @@ func (s *Store) GCRanges(_ context.Context, ranges []mvcc.GCRange, pace func() e
 }
 
 // Events implements mvcc.Reader.
-func (s *Store) Events(_ context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(v *mvcc.Version) error) error {
-	var found []*mvcc.Version
-	s.mu.RLock()
-	s.live.events.AscendGreaterOrEqual(&mvcc.Version{Mod: from}, func(e *mvcc.Version) bool {
-		if e.Mod > to {
-			return false
-		}
-		if span.Contains(e.Key) {
-			found = append(found, e)
-		}
-		return true
-	})
-	s.mu.RUnlock()
-	for _, v := range found {
-		if err := fn(v); err != nil {
-			return err
-		}
-	}
-	return nil
+func (s *Store) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(v *mvcc.Version) error) error {
+	end := mvcc.EventID{Rev: min(to, mvcc.Latest-1) + 1} // no version has the revision Latest
+	_, err := s.EventsBetween(ctx, mvcc.EventID{Rev: from}, end, span, nil, math.MaxInt, fn)
+	return err
 }
 
 // EventsBetween is Events for the positions in [from, to). It stops early after recordsMax index records, which
