@@ -171,12 +171,9 @@ func (f *feed) jumped(core *order.Core) {
 		for id := range s.subs {
 			f.ack(core, s, id, 0)
 		}
-		slices.SortFunc(s.acks, func(a, b order.Ack) int { return int(int64(a.Region - b.Region)) })
+		slices.SortFunc(s.acks, func(a, b order.Ack) int { return cmp.Compare(a.Region, b.Region) })
 		slices.SortFunc(s.items, func(a, b pdpb.Item) int {
-			if a.Region != b.Region {
-				return int(int64(a.Region - b.Region))
-			}
-			return int(int64(a.N - b.N))
+			return cmp.Or(cmp.Compare(a.Region, b.Region), cmp.Compare(a.N, b.N))
 		})
 		s.due = true
 	}

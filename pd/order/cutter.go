@@ -266,12 +266,7 @@ func (c *Cutter) Next(core *Core, events []Event) (*CutProposal, bool) {
 	if len(p.Parts) == 0 && len(events) == 0 && !demand {
 		return nil, false
 	}
-	slices.SortFunc(p.Parts, func(a, b pdpb.Report) int {
-		if a.Region < b.Region {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(p.Parts, func(a, b pdpb.Report) int { return cmp.Compare(a.Region, b.Region) })
 	return p, true
 }
 
