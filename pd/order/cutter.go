@@ -230,9 +230,6 @@ func (c *Cutter) Tick() { c.hurry = c.hurry || len(c.seals) > 0 }
 // Pending says whether reports wait for a cut, those that wait for Tick included.
 func (c *Cutter) Pending() bool { return len(c.queue) > 0 || len(c.seals) > 0 }
 
-// InFlight is the number of cuts proposed and not applied.
-func (c *Cutter) InFlight() int { return len(c.inFlight) }
-
 // Patient says whether Next would return a cut that decides no transaction: nobody holds locks until it comes.
 func (c *Cutter) Patient() bool {
 	return c.Free() && len(c.queue) > 0 && !c.decides

@@ -268,7 +268,7 @@ func TestCutter(t *testing.T) {
 				cutter.Applied(done)
 				return out
 			case "pending":
-				return fmt.Sprintf("%v in-flight=%d\n", cutter.Pending(), cutter.InFlight())
+				return fmt.Sprintf("%v in-flight=%d\n", cutter.Pending(), len(cutter.inFlight))
 			case "patient":
 				return fmt.Sprintf("%v\n", cutter.Patient())
 			}
