@@ -51,36 +51,29 @@ type CommandID struct{ origin, seq uint64 }
 
 const commandHeader = 16 // bytes of a CommandID
 
-// NewSingle returns a Single without a machine; Load must come first.
+// NewSingle returns a Single without a machine; LoadState must come first.
 func NewSingle(cfg SingleConfig) *Single {
 	s := &Single{cfg: cfg}
 	s.mu.waiting = map[CommandID]*order.EventResult{}
 	return s
 }
 
-// Load replaces the machine, at a start and after a snapshot. Empty means a new store.
-func (s *Single) Load(state []byte) error {
-	if len(state) == 0 && s.cfg.Bootstrap == nil {
-		s.machine = NewMachine()
-	} else if len(state) == 0 {
-		m := NewMachine()
-		if _, err := m.Apply((&Entry{Bootstrap: s.cfg.Bootstrap}).Append(nil)); err != nil {
-			return err
-		}
-		s.machine = m
-	} else {
-		m, err := LoadMachine(state)
-		if err != nil {
-			return err
-		}
-		s.machine = m
+// LoadState replaces the machine, at a start and after a snapshot. Empty means a new store.
+func (s *Single) LoadState(state []byte, _ *regionpb.Position) (err error) {
+	m := NewMachine()
+	switch {
+	case len(state) > 0:
+		m, err = LoadMachine(state)
+	case s.cfg.Bootstrap != nil:
+		_, err = m.Apply((&Entry{Bootstrap: s.cfg.Bootstrap}).Append(nil))
 	}
+	if err != nil {
+		return err
+	}
+	s.machine = m
 	s.changed()
 	return nil
 }
-
-// LoadState is Load as region.MetaMachine names it.
-func (s *Single) LoadState(state []byte, _ *regionpb.Position) error { return s.Load(state) }
 
 func (s *Single) changed() {
 	if s.Converted() {

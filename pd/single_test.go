@@ -23,7 +23,7 @@ func TestSingle(t *testing.T) {
 			cfg.OnChange = func(*Machine) { changes++ }
 		}
 		s := NewSingle(cfg)
-		if err := s.Load(state); err != nil {
+		if err := s.LoadState(state, nil); err != nil {
 			t.Fatal(err)
 		}
 		return s

@@ -54,7 +54,7 @@ func TestSingleClientWithoutReplica(t *testing.T) {
 			cfg.Bootstrap, cfg.Replica = b, func() SingleReplica { return singleMember{g, id} }
 		}
 		g.clients[id] = NewSingleClient(cfg)
-		if err := g.clients[id].Machine().Load(nil); err != nil {
+		if err := g.clients[id].Machine().LoadState(nil, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -76,7 +76,7 @@ func TestSingleClientWithoutReplica(t *testing.T) {
 	if err := propose(allocID); !errors.Is(err, regionpb.ErrorOf(regionpb.NotLeader)) {
 		t.Errorf("without a leader: %v", err)
 	}
-	if c := g.clients[1]; c.Machine().Load(nil) != nil || c.Directory().Fence != 1 {
+	if c := g.clients[1]; c.Machine().LoadState(nil, nil) != nil || c.Directory().Fence != 1 {
 		t.Errorf("a replica that started without state took the directory back to %v", c.Directory())
 	}
 }
