@@ -123,11 +123,8 @@ func (e *Entry) Append(b []byte) []byte {
 	if e.Early == nil {
 		return e.Cut.Append(append(b, entryCut))
 	}
-	b = binary.AppendUvarint(e.Cut.Append(append(b, entryEarlyCut)), uint64(len(e.Early.Regions)))
-	for _, id := range e.Early.Regions {
-		b = binary.AppendUvarint(b, uint64(id))
-	}
-	return b
+	b = e.Cut.Append(append(b, entryEarlyCut))
+	return pdpb.AppendRegions(b, e.Early.Regions)
 }
 
 func (b *Bootstrap) append(to []byte) []byte {
@@ -170,10 +167,8 @@ func DecodeEntry(data []byte) (*Entry, error) {
 	case entryCut:
 		e.Cut = order.ReadProposal(d)
 	case entryEarlyCut:
-		e.Cut, e.Early = order.ReadProposal(d), &EarlyParts{}
-		for n := d.Len(1); n > 0; n-- {
-			e.Early.Regions = append(e.Early.Regions, pdpb.RegionID(d.Uvarint()))
-		}
+		e.Cut = order.ReadProposal(d)
+		e.Early = &EarlyParts{Regions: d.Regions()}
 		if n := len(e.Early.Regions); d.Err() == nil && (n == 0 || len(e.Awaited()) != n || len(e.Cut.Events) > 0) {
 			d.Fail("early cut with parts %v and %d events", e.Early.Regions, len(e.Cut.Events))
 		}

@@ -264,12 +264,8 @@ func (x *txns) append(b []byte) []byte {
 		t := &x.open[i]
 		b = binary.AppendUvarint(b, uint64(t.attempt))
 		b = pdpb.AppendBool(b, t.writes)
-		for _, list := range [2][]pdpb.RegionID{t.participants, t.prepared} {
-			b = binary.AppendUvarint(b, uint64(len(list)))
-			for _, id := range list {
-				b = binary.AppendUvarint(b, uint64(id))
-			}
-		}
+		b = pdpb.AppendRegions(b, t.participants)
+		b = pdpb.AppendRegions(b, t.prepared)
 	}
 	return b
 }
@@ -281,12 +277,7 @@ func readTxns(d *pdpb.Dec) txns {
 	}
 	last := pdpb.AttemptID(0)
 	for n := d.Len(4); n > 0 && d.Err() == nil; n-- {
-		t := openTxn{attempt: pdpb.AttemptID(d.Uvarint()), writes: d.Bool()}
-		for _, list := range [2]*[]pdpb.RegionID{&t.participants, &t.prepared} {
-			for m := d.Len(1); m > 0; m-- {
-				*list = append(*list, pdpb.RegionID(d.Uvarint()))
-			}
-		}
+		t := openTxn{attempt: pdpb.AttemptID(d.Uvarint()), writes: d.Bool(), participants: d.Regions(), prepared: d.Regions()}
 		if d.Err() == nil && (t.attempt <= last && len(x.open) > 0 || !slices.IsSorted(t.participants) || !slices.IsSorted(t.prepared)) {
 			d.Fail("attempt %d after %d, %v of %v prepared", t.attempt, last, t.prepared, t.participants)
 		}

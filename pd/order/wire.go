@@ -139,10 +139,7 @@ func (s *Subscribe) Append(b []byte) []byte {
 		b = binary.AppendUvarint(b, uint64(a.Region))
 		b = binary.AppendUvarint(b, a.Have)
 	}
-	b = binary.AppendUvarint(b, uint64(len(s.Remove)))
-	for _, r := range s.Remove {
-		b = binary.AppendUvarint(b, uint64(r))
-	}
+	b = pdpb.AppendRegions(b, s.Remove)
 	return pdpb.AppendBool(b, s.Close)
 }
 
@@ -158,12 +155,7 @@ func DecodeSubscribe(b []byte) (*Subscribe, error) {
 			s.Add[i] = Subscription{Region: pdpb.RegionID(d.Uvarint()), Have: d.Uvarint()}
 		}
 	}
-	if n := d.Len(1); n > 0 {
-		s.Remove = make([]pdpb.RegionID, n)
-		for i := range s.Remove {
-			s.Remove[i] = pdpb.RegionID(d.Uvarint())
-		}
-	}
+	s.Remove = d.Regions()
 	s.Close = d.Bool()
 	return s, d.Done()
 }

@@ -136,11 +136,24 @@ func (f *Fact) append(b []byte) []byte {
 		return AppendSplitKey(binary.AppendUvarint(b, uint64(f.Child)), f.Key, f.Auto)
 	}
 	b = AppendBool(b, f.Writes)
-	b = binary.AppendUvarint(b, uint64(len(f.Participants)))
-	for _, id := range f.Participants {
+	return AppendRegions(b, f.Participants)
+}
+
+// AppendRegions appends a list of regions, as Dec.Regions and Dec.Participants read it.
+func AppendRegions(b []byte, list []RegionID) []byte {
+	b = binary.AppendUvarint(b, uint64(len(list)))
+	for _, id := range list {
 		b = binary.AppendUvarint(b, uint64(id))
 	}
 	return b
+}
+
+// Regions reads what AppendRegions wrote; nil for none.
+func (d *Dec) Regions() (list []RegionID) {
+	for range d.Len(1) {
+		list = append(list, RegionID(d.Uvarint()))
+	}
+	return list
 }
 
 // AppendSplitKey appends the key of a split. That of an automatic one (level 2) follows an empty key, at which no
