@@ -241,9 +241,7 @@ func (c *Command) String() string {
 		return fmt.Sprintf("%v r%d from %s to %s", c.Kind, c.Move.Group, c.Move.From, c.Move.To)
 	case StartMerge, CancelMerge, OpenMerge, CommitMerge:
 		return fmt.Sprintf("%v %v", c.Kind, c.Merge)
-	case Convert:
-		return c.Kind.String()
-	case PauseScheduler, ResumeScheduler:
+	case Convert, PauseScheduler, ResumeScheduler:
 		return c.Kind.String()
 	case ReadPositions, RecoverRegions:
 		return fmt.Sprintf("%v lost=%v regions=%d", c.Kind, c.Recovery.Lost, len(c.Recovery.Regions))

@@ -386,10 +386,7 @@ func (d *Dec) Descriptor() (r Descriptor) {
 	}
 	r.ID = RegionID(d.Uvarint())
 	s := d.Span()
-	r.Span.Start = append([]byte(nil), s.Start...)
-	if s.End != nil {
-		r.Span.End = append([]byte{}, s.End...)
-	}
+	r.Span = mvcc.Span{Start: bytes.Clone(s.Start), End: bytes.Clone(s.End)}
 	r.Epoch = d.Uvarint()
 	r.Incarnation = d.uint32()
 	if n := d.Len(2); n > 0 {

@@ -183,12 +183,7 @@ type CompactHash struct {
 
 // ReadPoint is a confirmed position of the whole store: a read at Rev on a replica that is
 // complete through Cut is linearizable (S1).
-type ReadPoint struct {
-	Cut   Cut
-	Rev   mvcc.Revision
-	Floor mvcc.Revision
-	Fence Fence
-}
+type ReadPoint Mark
 
 // Setting is a part of the state that is checked under the fence: users, roles. pd keeps settings and does not
 // look into them.
