@@ -461,11 +461,5 @@ func (h *CompactHash) Append(b []byte) []byte {
 
 // CompactHash reads one.
 func (d *Dec) CompactHash() CompactHash {
-	h := CompactHash{Rev: mvcc.Revision(d.Varint()), Floor: mvcc.Revision(d.Varint())}
-	hash := d.Uvarint()
-	if hash > 1<<32-1 {
-		d.Fail("hash %d", hash)
-	}
-	h.Hash = uint32(hash)
-	return h
+	return CompactHash{Rev: mvcc.Revision(d.Varint()), Floor: mvcc.Revision(d.Varint()), Hash: d.uint32()}
 }
