@@ -156,10 +156,8 @@ func (e *explainer) add(format string, args ...any) {
 }
 
 func (e *explainer) name(st *storeState) string {
-	for _, m := range e.dir.Cluster.Members {
-		if m.ID == st.id && m.Name != "" {
-			return m.Name
-		}
+	if m, _ := e.dir.Cluster.Member(st.id); m.Name != "" {
+		return m.Name
 	}
 	return st.id.String()
 }

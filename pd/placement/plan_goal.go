@@ -253,16 +253,11 @@ func (l *layout) drawbacks(store raftid.StoreID, voters []raftid.StoreID) int {
 	if s == nil || s.storeByID[store] == nil {
 		return 0
 	}
-	st, rank := s.storeByID[store], 0
-	if s.tick < st.avoidUntil || st.fullness(0) >= diskCritical {
-		rank = len(voters) + 1
+	rank, full, minor := l.crowdingOf(store, voters)
+	if st := s.storeByID[store]; s.tick < st.avoidUntil || st.fullness(0) >= diskCritical {
+		rank += len(voters) + 1
 	}
-	for _, id := range voters {
-		if v := s.storeByID[id]; v != nil && v.zone != 0 && v.zone == st.zone {
-			rank++
-		}
-	}
-	return 4*rank + 2*boolToInt(st.fullness(0) >= diskAccepts) + boolToInt(st.inMinorZone)
+	return 4*rank + 2*boolToInt(full) + boolToInt(minor)
 }
 
 // keeps reports whether an existing learner is still of use, if need be after its store has come back.
