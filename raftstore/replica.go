@@ -91,31 +91,28 @@ func (r *replica) durable(token uint64) {
 const messageOverheadBytes = 128
 
 // deliver adds a message, or drops it when the mailbox is full.
-func (r *replica) deliver(from raftid.StoreID, m *raftpb.Message, bytes int, schedule bool) bool {
+func (r *replica) deliver(from raftid.StoreID, m *raftpb.Message, bytes int, schedule bool) {
 	r.mail.Lock()
 	defer r.mail.Unlock()
 	if r.mail.removed || r.mail.bytes+bytes > r.store.cfg.MailboxBytes && r.mail.bytes > 0 {
-		return false
+		return
 	}
 	r.mail.bytes += bytes + messageOverheadBytes
 	r.mail.in.AddMessage(from, m)
 	if schedule {
 		r.schedule()
 	}
-	return true
 }
 
 // controlsMax bounds the controls in a mailbox; they are sent again, so more are dropped.
 const controlsMax = 256
 
-func (r *replica) deliverControl(from raftid.StoreID, c Control) bool {
-	ok := false
+func (r *replica) deliverControl(from raftid.StoreID, c Control) {
 	r.post(func(m *mail) {
-		if ok = len(m.in.Controls) < controlsMax; ok {
+		if len(m.in.Controls) < controlsMax {
 			m.in.AddControl(from, c)
 		}
 	})
-	return ok
 }
 
 // take empties the mailbox for a turn; nil when the replica was removed.

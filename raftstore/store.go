@@ -127,7 +127,7 @@ type Store struct {
 }
 
 type storeStats struct {
-	turns, dropped, messages, batches, snapshotsSent, snapshotsFailed, snapshotsInstalled, stepDowns atomic.Uint64
+	turns, messages, snapshotsSent, snapshotsFailed, snapshotsInstalled, stepDowns atomic.Uint64
 }
 
 // StoreStats counts since the start.
@@ -135,8 +135,6 @@ type StoreStats struct {
 	Groups, Awake                                      int
 	Turns                                              uint64 // turns of groups
 	Messages                                           uint64 // messages sent to other stores
-	Batches                                            uint64 // batches they were sent in
-	DroppedMessages                                    uint64 // received, but the mailbox was full
 	SnapshotsSent, SnapshotsFailed, SnapshotsInstalled uint64
 	StepDowns                                          uint64 // of leaders whose entries did not reach a quorum
 }
@@ -323,8 +321,7 @@ func (s *Store) Stats() StoreStats {
 	s.awake.Unlock()
 	c := &s.stats
 	return StoreStats{
-		Groups: groups, Awake: awake, Turns: c.turns.Load(), Messages: c.messages.Load(), Batches: c.batches.Load(),
-		DroppedMessages: c.dropped.Load(), SnapshotsSent: c.snapshotsSent.Load(),
+		Groups: groups, Awake: awake, Turns: c.turns.Load(), Messages: c.messages.Load(), SnapshotsSent: c.snapshotsSent.Load(),
 		SnapshotsFailed: c.snapshotsFailed.Load(), SnapshotsInstalled: c.snapshotsInstalled.Load(), StepDowns: c.stepDowns.Load(),
 	}
 }

@@ -323,7 +323,6 @@ func (b *outbox) flush() {
 }
 
 func (b *outbox) send(to destination, batch *outBatch) {
-	b.store.stats.batches.Add(1)
 	pieces := batch.Take()
 	if to.heartbeats {
 		b.store.cfg.Transport.SendHeartbeats(to.store, pieces...) // Raft repeats what is dropped, or lets a transfer time out
@@ -374,7 +373,6 @@ func (s *Store) receive(from raftid.StoreID, b cursor.Pieces) {
 }
 
 func (s *Store) receiveItem(from raftid.StoreID, r *replica, it raftwire.Item, schedule bool) error {
-	ok := true
 	switch it.Kind {
 	case raftwire.KindMessage:
 		m, err := it.Message()
@@ -384,16 +382,13 @@ func (s *Store) receiveItem(from raftid.StoreID, r *replica, it raftwire.Item, s
 		if m.GetType() == raftpb.MsgSnap {
 			return nil // snapshots have streams of their own
 		}
-		ok = r.deliver(from, m, it.Body.Len(), schedule)
+		r.deliver(from, m, it.Body.Len(), schedule)
 	case raftwire.KindControl:
 		c, err := decodeControl(it.Body.View())
 		if err != nil {
 			return err
 		}
-		ok = r.deliverControl(from, c)
-	}
-	if !ok {
-		s.stats.dropped.Add(1)
+		r.deliverControl(from, c)
 	}
 	return nil
 }
