@@ -115,12 +115,10 @@ type Store struct {
 	detached chan struct{} // slots for what machines detached
 	ctx      context.Context
 	stop     context.CancelFunc
-	wg       sync.WaitGroup
+	wg       sync.WaitGroup // the workers, the ticker and the tasks
 	life     struct {
 		sync.Mutex
-		closed bool
-		tasks  int // snapshot goroutines
-		idle   *sync.Cond
+		closed bool // wg gets no more tasks
 	}
 	fatal sync.Once
 	stats storeStats
@@ -172,7 +170,6 @@ func NewStore(cfg StoreConfig) *Store {
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.groups.byID = make(map[raftid.GroupID]*replica)
 	s.awake.some = make(chan struct{}, 1)
-	s.life.idle = sync.NewCond(&s.life.Mutex)
 	s.queue.init()
 	s.convoy.held = *newOutbox(s)
 	s.convoy.held.mixed = true
@@ -338,11 +335,6 @@ func (s *Store) Close() {
 	s.stop()
 	s.queue.close()
 	s.wg.Wait()
-	s.life.Lock()
-	for s.life.tasks > 0 {
-		s.life.idle.Wait()
-	}
-	s.life.Unlock()
 	s.groups.RLock()
 	defer s.groups.RUnlock()
 	for _, r := range s.groups.byID {
@@ -360,30 +352,19 @@ func (s *Store) task(f func()) bool {
 	if s.life.closed {
 		return false
 	}
-	s.life.tasks++
-	go func() {
-		defer s.taskDone()
-		f()
-	}()
+	s.wg.Go(f)
 	return true
 }
 
-// enter counts a caller's goroutine among the tasks; false when the store is closed.
+// enter counts a caller's goroutine among the tasks, until it calls wg.Done; false when the store is closed.
 func (s *Store) enter() bool {
 	s.life.Lock()
 	defer s.life.Unlock()
 	if s.life.closed {
 		return false
 	}
-	s.life.tasks++
+	s.wg.Add(1)
 	return true
-}
-
-func (s *Store) taskDone() {
-	s.life.Lock()
-	s.life.tasks--
-	s.life.idle.Broadcast()
-	s.life.Unlock()
 }
 
 func (s *Store) replica(id raftid.GroupID) *replica {

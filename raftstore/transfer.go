@@ -103,7 +103,7 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 	if !s.enter() {
 		return ErrClosed
 	}
-	defer s.taskDone()
+	defer s.wg.Done()
 	r := s.replica(group)
 	if r == nil || m.GetTo() != uint64(r.status().Replica) {
 		return ErrUnknownGroup
