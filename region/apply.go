@@ -142,7 +142,6 @@ func (a *applier) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 			f(info.index, info.term, it, &a.entry, rev, void)
 		}
 		if void {
-			a.counters.void += uint64(len(a.entry.Commands))
 			if p != nil {
 				a.answerAll(p, regionpb.VoidByFence)
 			}

@@ -253,16 +253,14 @@ func (in *Intake) Commit(index uint64) {
 
 // silentAhead passes the silent entries that follow the applied index: everything before them is
 // applied, so they are (O2). It stops before one that seals an item that is not applied.
-func (in *Intake) silentAhead() (passed uint64) {
+func (in *Intake) silentAhead() {
 	for in.head < len(in.window) {
 		e := &in.window[in.head]
 		if !e.silent || e.index > in.committed || e.sealMax > in.item {
 			break
 		}
 		in.drop(e)
-		passed++
 	}
-	return passed
 }
 
 // drop removes the first entry of the window: it is applied.

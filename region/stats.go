@@ -9,7 +9,6 @@ type Stats struct {
 	Proposed     uint64 // entries with commands
 	Seals        uint64 // entries that only seal
 	Applied      uint64 // commands applied, on any replica
-	Void         uint64 // commands void by fence or header
 	Writes       uint64 // revisions applied here, those of transactions over several regions included
 	Crossed      uint64 // of them, of transactions over several regions
 	Swept        uint64 // keys written for bulk effects
@@ -30,14 +29,14 @@ type Stats struct {
 // Stats returns counters and gauges. Any goroutine.
 func (r *Replica) Stats() Stats {
 	s, c := r.mailbox.stats(), r.reader.status().counters
-	s.Applied, s.Void, s.Writes, s.Crossed, s.Swept, s.SweepLeft = c.applied, c.void, c.writes, c.crossed, c.swept, c.sweepLeft
+	s.Applied, s.Writes, s.Crossed, s.Swept, s.SweepLeft = c.applied, c.writes, c.crossed, c.swept, c.sweepLeft
 	return s
 }
 
 // applyCounters are the fields of Stats that the applier counts. They are published with each batch.
 type applyCounters struct {
-	applied, void, writes, crossed, swept uint64
-	sweepLeft                             int64
+	applied, writes, crossed, swept uint64
+	sweepLeft                       int64
 }
 
 // leadCounters are the fields of Stats that the leader counts. They are published after each turn.

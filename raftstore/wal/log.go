@@ -170,7 +170,6 @@ type Stats struct {
 	SpannedBytes          int64 // their size
 	DiskBytes             int64 // of all segments, spares included
 	Oldest, Head          uint32
-	QueuedBytes           int64
 	CacheBytes            int64
 }
 
@@ -283,7 +282,7 @@ func (l *Log) Group(id raftid.GroupID) *GroupLog {
 	return g
 }
 
-// Full says that Stats.QueuedBytes has reached Options.QueueBytesMax. Append does not refuse, because
+// Full says that the queue has reached Options.QueueBytesMax. Append does not refuse, because
 // raft cannot take back what it has handed out; whoever feeds raft must stop while the log is
 // full: refuse proposals, leave messages with entries unread. So the queue is bounded by the
 // limit and what is then still under way.
@@ -321,7 +320,7 @@ func (l *Log) Stats() Stats {
 		s.SpannedBytes += seg.size
 	}
 	s.DiskBytes = l.diskBytes.Load()
-	s.QueuedBytes, s.CacheBytes = l.queuedBytes.Load(), l.cacheBytes.Load()
+	s.CacheBytes = l.cacheBytes.Load()
 	return s
 }
 

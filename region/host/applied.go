@@ -111,7 +111,6 @@ func addCounters(sum *region.Stats, s region.Stats) {
 	sum.Proposed += s.Proposed
 	sum.Seals += s.Seals
 	sum.Applied += s.Applied
-	sum.Void += s.Void
 	sum.Writes += s.Writes
 	sum.Crossed += s.Crossed
 	sum.Swept += s.Swept
