@@ -24,7 +24,10 @@ type lockTarget struct {
 
 type holderCount struct{ shared, exclusive int32 }
 
-func isRange(s regionpb.LockSpan) bool { return s.Lease == 0 && !singleKey(s.Span) }
+func isRange(s regionpb.LockSpan) bool {
+	_, single := s.Span.Single()
+	return s.Lease == 0 && !single
+}
 
 // add indexes a lock, whose spans must not change until it is removed.
 func (x *lockIndex) add(l *lock) {

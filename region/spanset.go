@@ -64,12 +64,6 @@ func (d disjointSpans) overlaps(s mvcc.Span) bool {
 	return i < len(d) && spansOverlap(d[i], s)
 }
 
-// singleKey says whether a span is that of one key.
-func singleKey(s mvcc.Span) bool {
-	n := len(s.Start)
-	return len(s.End) == n+1 && s.End[n] == 0 && bytes.Equal(s.End[:n], s.Start)
-}
-
 // conflicts says whether somebody else must not lock spans.
 func (s *spanSet) conflicts(spans []regionpb.LockSpan) bool {
 	return slices.ContainsFunc(spans, s.conflict)

@@ -43,21 +43,15 @@ type spanNode struct {
 	maxEnd      []byte // nil: no bound
 }
 
-// single says whether a span is that of one key.
-func single(s mvcc.Span) bool {
-	n := len(s.Start)
-	return len(s.End) == n+1 && s.End[n] == 0 && bytes.Equal(s.End[:n], s.Start)
-}
-
 func (x *index) add(w *watcher) {
-	if single(w.span) {
+	if key, single := w.span.Single(); single {
 		if x.keys == nil {
 			x.keys = map[string]*watcherSet{}
 		}
-		set := x.keys[string(w.span.Start)]
+		set := x.keys[string(key)]
 		if set == nil {
 			set = &watcherSet{}
-			x.keys[string(w.span.Start)] = set
+			x.keys[string(key)] = set
 		}
 		set.add(w)
 		return
@@ -66,10 +60,10 @@ func (x *index) add(w *watcher) {
 }
 
 func (x *index) remove(w *watcher) {
-	if single(w.span) {
-		set := x.keys[string(w.span.Start)]
+	if key, single := w.span.Single(); single {
+		set := x.keys[string(key)]
 		if set.remove(w); len(*set) == 0 {
-			delete(x.keys, string(w.span.Start))
+			delete(x.keys, string(key))
 		}
 		return
 	}

@@ -1,8 +1,6 @@
 package host
 
 import (
-	"bytes"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/mvcc"
@@ -47,12 +45,7 @@ func (h *Host) tapRead(span mvcc.Span, keys [][]byte) {
 	for _, key := range keys {
 		(*tap)(load.Read, key)
 	}
-	if len(keys) == 0 && singleKey(span) {
-		(*tap)(load.Read, span.Start)
+	if key, single := span.Single(); single && len(keys) == 0 {
+		(*tap)(load.Read, key)
 	}
-}
-
-func singleKey(s mvcc.Span) bool {
-	key, ok := bytes.CutSuffix(s.End, []byte{0})
-	return ok && bytes.Equal(key, s.Start)
 }
