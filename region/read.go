@@ -88,8 +88,12 @@ func (r *reader) readNow(req *regionpb.ReadRequest, done <-chan struct{}) (*regi
 // readAt reads applied state at rev; nothing is applied between resolved and rev. Counts use resolved, so that a
 // request ahead of its cut cannot leave a wrong count in the cache (S7).
 func (r *reader) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision, done <-chan struct{}) (*regionpb.ReadResponse, error) {
+	bytesMax := int64(r.lim.ReadBytesMax)
+	if req.MaxBytes > 0 {
+		bytesMax = min(bytesMax, req.MaxBytes)
+	}
 	if req.Leases || req.Lease != 0 || len(req.Of) > 0 {
-		return r.readLeases(req)
+		return r.readLeases(req, bytesMax)
 	}
 	state := keycount.Scanner{Index: r.counts, State: r.cfg.Engine, Resolved: resolved, Floor: r.gcThreshold, Done: done}
 	if req.CountOnly {
@@ -98,10 +102,6 @@ func (r *reader) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision, 
 			return nil, fmt.Errorf("region %d: counting: %w", r.id, err)
 		}
 		return resp, nil
-	}
-	bytesMax := int64(r.lim.ReadBytesMax)
-	if req.MaxBytes > 0 {
-		bytesMax = min(bytesMax, req.MaxBytes)
 	}
 	if len(req.Keys) > 0 {
 		return r.readKeys(req, rev, bytesMax)

@@ -13,12 +13,8 @@ import (
 )
 
 // readLeases reads either lease records, which have no history, or the keys that were attached to a lease at a revision.
-func (r *reader) readLeases(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+func (r *reader) readLeases(req *regionpb.ReadRequest, bytesMax int64) (*regionpb.ReadResponse, error) {
 	resp := &regionpb.ReadResponse{}
-	bytesMax := int64(r.lim.ReadBytesMax)
-	if req.MaxBytes > 0 {
-		bytesMax = min(bytesMax, req.MaxBytes)
-	}
 	if len(req.Of) > 0 {
 		return r.readLeasesOf(req, bytesMax)
 	}
