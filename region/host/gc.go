@@ -271,12 +271,7 @@ func (r *Replica) resumeGC() {
 }
 
 func (r *Replica) writeGCLocked(rev mvcc.Revision) error {
-	b := r.host.cfg.Engine.NewBatch()
-	defer b.Close()
-	if err := b.SetPosition(uint64(r.id)|progressBit, binary.BigEndian.AppendUint64(nil, uint64(rev))); err != nil {
-		return err
-	}
-	if err := b.Commit(); err != nil {
+	if err := r.host.setPosition(uint64(r.id)|progressBit, binary.BigEndian.AppendUint64(nil, uint64(rev))); err != nil {
 		return err
 	}
 	r.gc.through, r.gc.loaded = rev, true

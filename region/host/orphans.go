@@ -36,12 +36,7 @@ func (h *Host) adoptOrphan(d *pdpb.Descriptor) error {
 	if err != nil || adopter >= self.Replica {
 		return err
 	}
-	batch := h.cfg.Engine.NewBatch()
-	defer batch.Close()
-	if err := batch.SetPosition(uint64(d.ID)|adopterBits, binary.BigEndian.AppendUint64(nil, uint64(self.Replica))); err != nil {
-		return err
-	}
-	if err := batch.Commit(); err != nil {
+	if err := h.setPosition(uint64(d.ID)|adopterBits, binary.BigEndian.AppendUint64(nil, uint64(self.Replica))); err != nil {
 		return err
 	}
 	return h.cfg.Engine.Flush()

@@ -165,9 +165,14 @@ func (h *Host) markRestoreUsed(regions []pdpb.Descriptor) error {
 	if h.cfg.Restored == nil || !slices.ContainsFunc(regions, func(d pdpb.Descriptor) bool { return !unchanged(&d) }) {
 		return nil
 	}
+	return h.setPosition(restoreUsedKey, []byte{1})
+}
+
+// setPosition writes one position record, and does not flush it.
+func (h *Host) setPosition(group uint64, data []byte) error {
 	batch := h.cfg.Engine.NewBatch()
 	defer batch.Close()
-	if err := batch.SetPosition(restoreUsedKey, []byte{1}); err != nil {
+	if err := batch.SetPosition(group, data); err != nil {
 		return err
 	}
 	return batch.Commit()
