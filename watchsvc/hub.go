@@ -447,12 +447,6 @@ func (h *Hub) settleLocked(w *watcher) {
 	w.group.synced.add(w)
 }
 
-// Since is Excerpt for all keys. It is not ok when there is a gap.
-func (f *Feed) Since(after mvcc.Revision, revsMax, bytesMax int) (events []mvcc.Version, through mvcc.Revision, ok bool) {
-	x := f.Excerpt(after, nil, revsMax, bytesMax)
-	return x.Events, x.Through, !x.Gap
-}
-
 // Through is the revision through which the region's events were fed, or are known not to exist.
 func (f *Feed) Through() mvcc.Revision {
 	complete := f.s.live.CompleteThrough()

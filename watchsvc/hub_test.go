@@ -800,3 +800,9 @@ func TestWatched(t *testing.T) {
 	st.Close()
 	want(false, false, false)
 }
+
+// Since is Excerpt for all keys. It is not ok when there is a gap.
+func (f *Feed) Since(after mvcc.Revision, revsMax, bytesMax int) (events []mvcc.Version, through mvcc.Revision, ok bool) {
+	x := f.Excerpt(after, nil, revsMax, bytesMax)
+	return x.Events, x.Through, !x.Gap
+}
