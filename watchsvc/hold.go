@@ -119,10 +119,15 @@ func (h *Hub) collectedLocked(sources []*source) mvcc.Revision {
 	return threshold
 }
 
-// limitLocked is the revision below which a watcher gets no history. Called with mu held.
-func (h *Hub) limitLocked(sources []*source, held bool) mvcc.Revision {
+// limitOf returns the revision below which a watcher gets no history of a span, and whether regions cover the span.
+func (h *Hub) limitOf(span mvcc.Span, held bool) (limit mvcc.Revision, covered bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.win.Lock()
+	sources, covered := h.win.m.Cover(span)
+	h.win.Unlock()
 	if held {
-		return h.collectedLocked(sources)
+		return h.collectedLocked(sources), covered
 	}
-	return h.floorLocked(sources)
+	return h.floorLocked(sources), covered
 }

@@ -84,10 +84,6 @@ func (h *Hub) getMissing(ctx context.Context, lookups []Lookup) error {
 
 // retains reports whether a key's state at a revision is certainly not compacted.
 func (h *Hub) retains(key []byte, at mvcc.Revision, held bool) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.win.Lock()
-	sources, covered := h.win.m.Cover(mvcc.Key(key))
-	h.win.Unlock()
-	return covered && at >= h.limitLocked(sources, held)
+	limit, covered := h.limitOf(mvcc.Key(key), held)
+	return covered && at >= limit
 }

@@ -76,22 +76,13 @@ func (u *Unread) Read(ctx context.Context, send func(events []*mvccpb.Event, las
 		part, bytes = append(part, toProto(cloneVersion(v))), bytes+len(v.Key)+len(v.Value)+eventOverheadBytes
 		return nil
 	})
+	limit, _ := h.limitOf(w.span, w.stream.holds(u.held)) // after the read, as C1 requires
 	switch {
-	case h.floorOf(w.span, w.stream.holds(u.held)) > u.rev: // after the read, as C1 requires
+	case limit > u.rev:
 		return ErrCompactedMidway
 	case err != nil:
 		return fmt.Errorf("watchsvc: failed to send revision %d: %w", u.rev, err)
 	}
 	h.sent.Add(uint64(len(part)))
 	return send(part, true)
-}
-
-func (h *Hub) floorOf(span mvcc.Span, held bool) mvcc.Revision {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.win.Lock()
-	sources, _ := h.win.m.Cover(span)
-	sources = append([]*source(nil), sources...)
-	h.win.Unlock()
-	return h.limitLocked(sources, held)
 }
