@@ -11,6 +11,7 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/region/regionpb"
 )
 
 // HashRequest says what is to be hashed: every version with a revision above Floor and up to At,
@@ -29,7 +30,7 @@ type HashRequest struct {
 // HashStream yields records in order of (Rev, Sub). Next returns a block at a time, which is valid
 // until the next call, and io.EOF after the last. Close may be called at any time, once.
 type HashStream interface {
-	Next(ctx context.Context) ([]HashRecord, error)
+	Next(ctx context.Context) ([]regionpb.HashRecord, error)
 	Close() error
 }
 
@@ -115,7 +116,7 @@ func (r *Router) hash(ctx context.Context, sum uint32, req HashRequest) (uint32,
 // hashProgress is the checksum of all records through last.
 type hashProgress struct {
 	sum     uint32
-	last    HashRecord
+	last    regionpb.HashRecord
 	records int64
 	// reported is the time of the last report, or of the start.
 	reported time.Time
@@ -129,7 +130,7 @@ const (
 )
 
 // add hashes the next record, and reports the progress if that is due.
-func (p *hashProgress) add(join *mvcc.HashJoiner, rec HashRecord, report func(versions int64)) {
+func (p *hashProgress) add(join *mvcc.HashJoiner, rec regionpb.HashRecord, report func(versions int64)) {
 	p.sum, p.last = join.Join(p.sum, rec.CRC, rec.Len), rec
 	p.records++
 	if report != nil && p.records%hashClockRecords == 0 && time.Since(p.reported) >= hashReportEvery {
@@ -186,7 +187,7 @@ func (r *Router) hashOnce(ctx context.Context, p *hashProgress, req HashRequest)
 // cursor is a place in a stream.
 type cursor struct {
 	stream HashStream
-	block  []HashRecord // never empty while the cursor is in the merge
+	block  []regionpb.HashRecord // never empty while the cursor is in the merge
 }
 
 func (c *cursor) advance(ctx context.Context) error {
@@ -211,7 +212,7 @@ func (c *cursor) fill(ctx context.Context) error {
 	}
 }
 
-func compareRecords(a, b HashRecord) int {
+func compareRecords(a, b regionpb.HashRecord) int {
 	return cmp.Or(cmp.Compare(a.Rev, b.Rev), cmp.Compare(a.Sub, b.Sub))
 }
 

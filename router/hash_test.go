@@ -107,12 +107,12 @@ type interruptedStream struct {
 	left int
 }
 
-func (s *interruptedStream) Next(ctx context.Context) ([]router.HashRecord, error) {
+func (s *interruptedStream) Next(ctx context.Context) ([]regionpb.HashRecord, error) {
 	if s.left == 0 {
 		return nil, regionpb.ErrorOf(regionpb.EpochMismatch)
 	}
 	block, err := s.HashStream.Next(ctx)
-	block = slices.DeleteFunc(block, func(r router.HashRecord) bool { return r.Rev < s.from })
+	block = slices.DeleteFunc(block, func(r regionpb.HashRecord) bool { return r.Rev < s.from })
 	block = block[:min(len(block), s.left)]
 	s.left -= len(block)
 	return block, err
@@ -146,16 +146,16 @@ func (s longStores) Hash(context.Context, []pdpb.Descriptor, router.HashRequest)
 
 type longStream struct {
 	sent, last mvcc.Revision
-	block      [1]router.HashRecord
+	block      [1]regionpb.HashRecord
 }
 
-func (s *longStream) Next(context.Context) ([]router.HashRecord, error) {
+func (s *longStream) Next(context.Context) ([]regionpb.HashRecord, error) {
 	if s.sent == s.last {
 		return nil, io.EOF
 	}
 	time.Sleep(10 * time.Millisecond)
 	s.sent++
-	s.block[0] = router.HashRecord{Rev: s.sent, Len: 1}
+	s.block[0] = regionpb.HashRecord{Rev: s.sent, Len: 1}
 	return s.block[:], nil
 }
 

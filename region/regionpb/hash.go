@@ -33,7 +33,7 @@ type HashResponse struct {
 	Records     []HashRecord
 }
 
-// HashRecord is the position and checksum of one version.
+// HashRecord is the position and checksum of one version. Values need not travel (C6).
 type HashRecord struct {
 	Rev mvcc.Revision
 	Sub int64

@@ -69,16 +69,16 @@ func (c *Client) planHash(regions []pdpb.Descriptor, template regionpb.HashReque
 // localHash is a router.HashStream that pulls blocks from one walk.
 type localHash struct {
 	view regionpb.HashView
-	next func() ([]router.HashRecord, error, bool)
+	next func() ([]regionpb.HashRecord, error, bool)
 	stop func()
 }
 
 func newLocalHash(ctx context.Context, view regionpb.HashView, alive bool) *localHash {
 	h := &localHash{view: view}
-	h.next, h.stop = iter.Pull2(func(yield func([]router.HashRecord, error) bool) {
-		block, more := make([]router.HashRecord, 0, hashBlock), true
+	h.next, h.stop = iter.Pull2(func(yield func([]regionpb.HashRecord, error) bool) {
+		block, more := make([]regionpb.HashRecord, 0, hashBlock), true
 		err := view.Walk(ctx, alive, func(r regionpb.HashRecord) bool {
-			if block = append(block, router.HashRecord(r)); len(block) == hashBlock {
+			if block = append(block, r); len(block) == hashBlock {
 				more = yield(block, nil)
 				block = block[:0]
 			}
@@ -91,7 +91,7 @@ func newLocalHash(ctx context.Context, view regionpb.HashView, alive bool) *loca
 	return h
 }
 
-func (h *localHash) Next(context.Context) ([]router.HashRecord, error) {
+func (h *localHash) Next(context.Context) ([]regionpb.HashRecord, error) {
 	block, err, ok := h.next()
 	if !ok {
 		return nil, io.EOF
@@ -127,7 +127,7 @@ func (r *remoteHash) anyAlive(ctx context.Context) (bool, error) {
 	return err == nil && resp.Alive, err
 }
 
-func (r *remoteHash) Next(ctx context.Context) ([]router.HashRecord, error) {
+func (r *remoteHash) Next(ctx context.Context) ([]regionpb.HashRecord, error) {
 	if r.ended {
 		return nil, io.EOF
 	}
@@ -138,12 +138,10 @@ func (r *remoteHash) Next(ctx context.Context) ([]router.HashRecord, error) {
 	if r.ended = resp.Last; !r.ended && len(resp.Records) == 0 {
 		return nil, fmt.Errorf("%w: empty hash page from store %s", regionpb.ErrCorrupt, r.store)
 	}
-	block := make([]router.HashRecord, len(resp.Records))
-	for i, rec := range resp.Records {
-		block[i] = router.HashRecord(rec)
-		r.req.AfterRev, r.req.AfterSub = rec.Rev, rec.Sub
+	if n := len(resp.Records); n > 0 {
+		r.req.AfterRev, r.req.AfterSub = resp.Records[n-1].Rev, resp.Records[n-1].Sub
 	}
-	return block, nil
+	return resp.Records, nil
 }
 
 func (r *remoteHash) Close() error { return nil }

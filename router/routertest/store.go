@@ -355,7 +355,7 @@ func (s *Store) Hash(ctx context.Context, regions []pdpb.Descriptor, req router.
 	return streams, nil
 }
 
-func (s *Store) hash(span mvcc.Span, req router.HashRequest) ([]router.HashRecord, error) {
+func (s *Store) hash(span mvcc.Span, req router.HashRequest) ([]regionpb.HashRecord, error) {
 	var list []mvcc.Version
 	kept := req.At
 	if !req.Alive && len(s.alive(mvcc.Span{}, req.At)) == 0 {
@@ -378,17 +378,17 @@ func (s *Store) hash(span mvcc.Span, req router.HashRequest) ([]router.HashRecor
 	}
 	slices.SortFunc(list, func(a, b mvcc.Version) int { return cmp.Or(cmp.Compare(a.Mod, b.Mod), cmp.Compare(a.Sub, b.Sub)) })
 	var rec mvcc.HashRecord
-	var records []router.HashRecord
+	var records []regionpb.HashRecord
 	for i := range list {
 		rec.SetVersion(&list[i])
-		records = append(records, router.HashRecord(regionpb.Checksum(&rec)))
+		records = append(records, regionpb.Checksum(&rec))
 	}
 	return records, nil
 }
 
-type hashStream struct{ records []router.HashRecord }
+type hashStream struct{ records []regionpb.HashRecord }
 
-func (h *hashStream) Next(context.Context) ([]router.HashRecord, error) {
+func (h *hashStream) Next(context.Context) ([]regionpb.HashRecord, error) {
 	if len(h.records) == 0 {
 		return nil, io.EOF
 	}
