@@ -30,11 +30,11 @@ func (s refusingStore) refuses() bool {
 	}
 }
 
-func (s refusingStore) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (s refusingStore) Write(ctx context.Context, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	if s.refuses() {
 		return nil, regionpb.ErrorOf(s.code)
 	}
-	return s.Stores.Write(ctx, expired, d, req)
+	return s.Stores.Write(ctx, d, req)
 }
 
 func (s refusingStore) Lock(ctx context.Context, d pdpb.Descriptor, req *regionpb.LockRequest) (regionpb.LockGrant, error) {

@@ -20,9 +20,9 @@ type lateStores struct {
 	tries   []bool // IfWrites of each write
 }
 
-func (s *lateStores) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (s *lateStores) Write(ctx context.Context, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	s.tries = append(s.tries, req.IfWrites)
-	resp, err := s.Store.Write(ctx, expired, d, req)
+	resp, err := s.Store.Write(ctx, d, req)
 	if s.between != nil {
 		s.between()
 		s.between = nil

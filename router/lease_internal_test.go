@@ -87,7 +87,7 @@ type guardedStores struct {
 	tries []string
 }
 
-func (s *guardedStores) Write(_ context.Context, _ <-chan struct{}, _ pdpb.Descriptor, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (s *guardedStores) Write(_ context.Context, _ pdpb.Descriptor, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	s.tries = append(s.tries, fmt.Sprintf("%q under %d", w.Lease.Keys, w.Fence))
 	switch {
 	case !w.Lease.Only || len(w.Lease.Keys) == 0:

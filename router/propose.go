@@ -159,7 +159,7 @@ func (r *Router) proposeOnce(ctx context.Context, w *regionpb.WriteRequest) (*pb
 		return nil, err
 	}
 	w.Region, w.Epoch = d.ID, d.Epoch
-	resp, err := r.leaders.Write(ctx, nil, *d, w)
+	resp, err := r.leaders.Write(ctx, *d, w)
 	if err != nil {
 		return nil, unknown(err)
 	}

@@ -93,9 +93,8 @@ type Stores interface {
 // Leaders is the part of Stores that changes regions.
 type Leaders interface {
 	// Write hands a transaction to the region's leader. All its keys lie in the region. It waits until
-	// ctx ends, or expired is closed, which is as the end of ctx's time; nil never is. The request may
-	// be kept after that.
-	Write(ctx context.Context, expired <-chan struct{}, region pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error)
+	// ctx ends. The request may be kept after that.
+	Write(ctx context.Context, region pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error)
 	// Lock asks a region's leader for an attempt's locks, and waits for the grant.
 	Lock(ctx context.Context, region pdpb.Descriptor, req *regionpb.LockRequest) (regionpb.LockGrant, error)
 	// Prepare asks the leader that granted a lock to prepare, and waits for the decision: the

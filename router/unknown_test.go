@@ -29,7 +29,7 @@ func (s *silentLeader) Attempt(context.Context, bool) (pdpb.AttemptID, error) { 
 
 func (s *silentLeader) LeaderStore(*pdpb.Descriptor) raftid.StoreID { return 1 }
 
-func (s *silentLeader) Write(_ context.Context, _ <-chan struct{}, _ pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (s *silentLeader) Write(_ context.Context, _ pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	var kind regionpb.LeaseOp
 	if req.Lease != nil {
 		kind = req.Lease.Op

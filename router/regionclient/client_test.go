@@ -135,7 +135,7 @@ func TestWriteFindsLeader(t *testing.T) {
 				if tc.want != nil {
 					want = f.refusals[tc.want[i]]
 				}
-				if _, err := c.Write(t.Context(), nil, tc.region, &regionpb.WriteRequest{Txn: &pb.TxnRequest{}}); !errors.Is(err, want) {
+				if _, err := c.Write(t.Context(), tc.region, &regionpb.WriteRequest{Txn: &pb.TxnRequest{}}); !errors.Is(err, want) {
 					t.Errorf("write %d: %v, want %v", i, err, want)
 				}
 			}
@@ -179,7 +179,7 @@ func TestReadFindsReplica(t *testing.T) {
 func TestSlowRedirectGoesToTheRouter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fake{refusals: refusals{1: redirect(3)}, delay: 3 * time.Second}
-		_, err := f.client().Write(t.Context(), nil, region(), &regionpb.WriteRequest{Txn: &pb.TxnRequest{}})
+		_, err := f.client().Write(t.Context(), region(), &regionpb.WriteRequest{Txn: &pb.TxnRequest{}})
 		if re, ok := errors.AsType[*regionpb.Error](err); !ok || re.Code != regionpb.NotLeader || len(f.called) != 1 {
 			t.Errorf("got %v after calls to %v", err, f.called)
 		}
@@ -190,7 +190,7 @@ func TestWriteFollowsOneRedirect(t *testing.T) {
 	f := &fake{refusals: refusals{1: redirect(3), 3: redirect(2)}}
 	c := f.client()
 	for _, want := range []error{redirect(2), nil} {
-		if _, err := c.Write(t.Context(), nil, region(), &regionpb.WriteRequest{Txn: &pb.TxnRequest{}}); !errors.Is(err, want) {
+		if _, err := c.Write(t.Context(), region(), &regionpb.WriteRequest{Txn: &pb.TxnRequest{}}); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 	}

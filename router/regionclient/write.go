@@ -22,7 +22,7 @@ type result[T any] struct {
 }
 
 // Write implements router.Stores.
-func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (c *Client) Write(ctx context.Context, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	trace := stage.From(ctx)
 	defer trace.Enter(stage.Other)
 	if leader, local := c.Leader(&d); !local {
@@ -39,7 +39,7 @@ func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Desc
 		if err != nil {
 			return nil, err
 		}
-		return forward(ctx, c, &d, call{leader, rpcid.Write, payload, expired}, decode)
+		return forward(ctx, c, &d, call{to: leader, method: rpcid.Write, payload: payload}, decode)
 	}
 	trace.Route(uint64(d.ID), uint64(c.cfg.Self))
 	trace.Enter(stage.Queue)
@@ -51,8 +51,6 @@ func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Desc
 		return r.value, r.err
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-expired:
-		return nil, context.DeadlineExceeded
 	}
 }
 

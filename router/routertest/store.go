@@ -401,16 +401,7 @@ func (h *hashStream) Next(context.Context) ([]regionpb.HashRecord, error) {
 func (h *hashStream) Close() error { return nil }
 
 // Write implements router.Stores.
-func (s *Store) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go func() {
-		select {
-		case <-ctx.Done():
-		case <-expired:
-			cancel()
-		}
-	}()
+func (s *Store) Write(ctx context.Context, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	if err := s.fail(ctx, "write"); err != nil {
 		return nil, err
 	}

@@ -230,7 +230,7 @@ func TestTombstonesMakeCommandLarge(t *testing.T) {
 		}
 	}
 	txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: all}}}}
-	if _, err := n.n.store.Client.Write(within(t), nil, d, &regionpb.WriteRequest{Region: d.ID, Fence: pdpb.AnyFence, Txn: txn}); !errors.Is(err, regionpb.ErrorOf(regionpb.Large)) {
+	if _, err := n.n.store.Client.Write(within(t), d, &regionpb.WriteRequest{Region: d.ID, Fence: pdpb.AnyFence, Txn: txn}); !errors.Is(err, regionpb.ErrorOf(regionpb.Large)) {
 		t.Errorf("the leader returned %v", err)
 	}
 }

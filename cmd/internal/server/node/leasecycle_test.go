@@ -43,9 +43,9 @@ func (s *callCounter) take() string {
 	return text
 }
 
-func (s *callCounter) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (s *callCounter) Write(ctx context.Context, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	s.count("write")
-	resp, err := s.Client.Write(ctx, expired, d, req)
+	resp, err := s.Client.Write(ctx, d, req)
 	if re, ok := errors.AsType[*regionpb.Error](err); ok && s.oldRecord {
 		re.Record = nil
 	}

@@ -29,11 +29,11 @@ func (s *watchedCalls) Lock(ctx context.Context, d pdpb.Descriptor, req *regionp
 	return s.Client.Lock(ctx, d, req)
 }
 
-func (s *watchedCalls) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (s *watchedCalls) Write(ctx context.Context, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	if req.Txn != nil {
 		s.txns.Add(1)
 	}
-	return s.Client.Write(ctx, expired, d, req)
+	return s.Client.Write(ctx, d, req)
 }
 
 func (s *watchedCalls) PrepareDirect(ctx context.Context, store raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error)) {

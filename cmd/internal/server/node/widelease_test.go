@@ -45,11 +45,11 @@ type wideCalls struct {
 	trips            atomic.Int64
 }
 
-func (s *wideCalls) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (s *wideCalls) Write(ctx context.Context, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	if req.Lease != nil && req.Lease.Op == regionpb.LeaseAttach {
 		s.attaches.join(ctx)
 	}
-	return s.Client.Write(ctx, expired, d, req)
+	return s.Client.Write(ctx, d, req)
 }
 
 func (s *wideCalls) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {

@@ -26,11 +26,11 @@ func (s observedStores) note(id pdpb.AttemptID, region pdpb.RegionID, record fun
 	s.f.tell(fmt.Sprintf("a note on t%d g%d", id, region), nil, func() { record(c, c.txns.attempts[id]) })
 }
 
-func (s observedStores) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (s observedStores) Write(ctx context.Context, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	if req.Txn != nil {
 		requestOf(ctx).region = d.ID
 	}
-	return s.Client.Write(ctx, expired, d, req)
+	return s.Client.Write(ctx, d, req)
 }
 
 func (s observedStores) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
