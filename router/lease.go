@@ -200,8 +200,9 @@ func (r *Router) LeaseLook(ctx context.Context, id int64, keys bool) (rec *regio
 		if !ok {
 			return ErrNoRegion
 		}
-		return r.reader.scanSpans(ctx, p.view(p.rev), selection{lease: id}, txn.LeaseSpans(home.Span, rec), func(kv *mvccpb.KeyValue) {
+		return r.reader.scanSpans(ctx, p.view(p.rev), selection{lease: id}, txn.LeaseSpans(home.Span, rec), func(kv *mvccpb.KeyValue) error {
 			attached = append(attached, kv.Key)
+			return nil
 		})
 	})
 	return rec, attached, rev, settle(ctx, err)

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -17,19 +16,13 @@ import (
 // leasesIn reads the records of leases that lie in a span.
 func (r *reader) leasesIn(ctx context.Context, p point, span mvcc.Span) ([]regionpb.Lease, error) {
 	var list []regionpb.Lease
-	s := r.scan(p.view(p.rev), selection{leases: true}, span)
-	for !s.done {
-		kvs, err := s.next(ctx, 0)
-		if err != nil {
-			return nil, err
-		}
-		for _, kv := range kvs {
-			l, err := leaseOf(kv)
-			if err != nil {
-				return nil, err
-			}
-			list = append(list, l)
-		}
+	err := r.scan(p.view(p.rev), selection{leases: true}, span).each(ctx, func(kv *mvccpb.KeyValue) error {
+		l, err := leaseOf(kv)
+		list = append(list, l)
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	return list, nil
 }
@@ -47,12 +40,11 @@ func (r *reader) allLeases(ctx context.Context, p point) (list []regionpb.Lease,
 			spans = append(spans, regions[i].Span)
 		}
 	}
-	var invalid error
-	err = r.scanSpans(ctx, p.view(p.rev), selection{leases: true}, spans, func(kv *mvccpb.KeyValue) {
+	err = r.scanSpans(ctx, p.view(p.rev), selection{leases: true}, spans, func(kv *mvccpb.KeyValue) error {
 		l, err := leaseOf(kv)
-		list, invalid = append(list, l), cmp.Or(invalid, err)
+		list = append(list, l)
+		return err
 	})
-	err = cmp.Or(err, invalid)
 	if err != nil {
 		return nil, err
 	}
@@ -127,16 +119,9 @@ func (r *reader) attached(ctx context.Context, p point, span mvcc.Span, ids []in
 			}
 		}
 		if n == 0 { // it has more keys than one reply holds
-			for s := r.scan(p.view(0), selection{lease: ids[0]}, clip); !s.done; {
-				kvs, err := s.next(ctx, 0)
-				if err != nil {
-					return err
-				}
-				for _, kv := range kvs {
-					if err := fn(ids[0], kv.Key); err != nil {
-						return err
-					}
-				}
+			s := r.scan(p.view(0), selection{lease: ids[0]}, clip)
+			if err := s.each(ctx, func(kv *mvccpb.KeyValue) error { return fn(ids[0], kv.Key) }); err != nil {
+				return err
 			}
 			n = 1
 		}
@@ -153,13 +138,9 @@ func (r *reader) attached(ctx context.Context, p point, span mvcc.Span, ids []in
 
 // attachable asks a region whether its keys may be attached to a lease.
 func (r *reader) attachable(ctx context.Context, p point, span mvcc.Span, lease int64) (found bool, err error) {
-	s := r.scan(p.view(p.rev), selection{leases: true, lease: lease}, span)
-	for !s.done {
-		kvs, err := s.next(ctx, 0)
-		if err != nil {
-			return false, err
-		}
-		found = found || len(kvs) > 0
-	}
-	return found, nil
+	err = r.scan(p.view(p.rev), selection{leases: true, lease: lease}, span).each(ctx, func(*mvccpb.KeyValue) error {
+		found = true
+		return nil
+	})
+	return found, err
 }

@@ -108,7 +108,7 @@ func isPartial(page *regionpb.ReadResponse) bool { return page != nil && page.Mo
 
 // scanSpans calls fn with what is selected in some ascending spans. It reads the first pages of remote regions in batches,
 // where a scan of each span would take one round trip after another.
-func (r *reader) scanSpans(ctx context.Context, v view, sel selection, spans []mvcc.Span, fn func(*mvccpb.KeyValue)) error {
+func (r *reader) scanSpans(ctx context.Context, v view, sel selection, spans []mvcc.Span, fn func(*mvccpb.KeyValue) error) error {
 	regions := r.directory.Regions()
 	if len(regions) == 0 {
 		return ErrNoRegion
@@ -131,14 +131,8 @@ func (r *reader) scanSpans(ctx context.Context, v view, sel selection, spans []m
 		for i := range batch {
 			s := r.scan(v, sel, batch[i].Span)
 			s.ahead = prefetch{regions: batch[i : i+1], pages: pages[i : i+1]}
-			for !s.done {
-				kvs, err := s.next(ctx, 0)
-				if err != nil {
-					return err
-				}
-				for _, kv := range kvs {
-					fn(kv)
-				}
+			if err := s.each(ctx, fn); err != nil {
+				return err
 			}
 		}
 	}

@@ -88,6 +88,22 @@ func (s *scan) next(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error
 	}
 }
 
+// each calls fn with all that is left of the scan, until it returns an error.
+func (s *scan) each(ctx context.Context, fn func(*mvccpb.KeyValue) error) error {
+	for !s.done {
+		kvs, err := s.next(ctx, 0)
+		if err != nil {
+			return err
+		}
+		for _, kv := range kvs {
+			if err := fn(kv); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 func (s *scan) step(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error) {
 	d, ok := find(s.r.directory.Regions(), s.pos)
 	if !ok {
