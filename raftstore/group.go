@@ -42,12 +42,11 @@ type GroupConfig struct {
 	// (ElectionTicks) is how long a leader must have had nothing to do before it sleeps,
 	// negative for never.
 	ElectionTicks, HeartbeatTicks, QuiesceTicks int
-	// MaxMessageBytes (512 KiB), MaxInflightMessages (256) and MaxInflightBytes (16 MiB) bound
-	// what is on its way to one follower; MaxUncommittedBytes (64 MiB) bounds the leader's
+	// MaxMessageBytes (512 KiB) and MaxInflightMessages (256) bound what is on its way to one
+	// follower, as does a total of 16 MiB; MaxUncommittedBytes (64 MiB) bounds the leader's
 	// uncommitted tail: beyond it Propose answers ErrDropped.
 	MaxMessageBytes     uint64
 	MaxInflightMessages int
-	MaxInflightBytes    uint64
 	MaxUncommittedBytes uint64
 	// KeepEntries (256, negative for none) stay in the log when the machine lets it be cut, and
 	// a leader keeps up to KeepForFollowers (32768, negative for none) for a follower that is
@@ -107,7 +106,6 @@ func (c *GroupConfig) setDefaults() error {
 	c.KeepEntries = cmp.Or(c.KeepEntries, 256)
 	c.KeepForFollowers = cmp.Or(c.KeepForFollowers, 32768)
 	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 512<<10)
-	c.MaxInflightBytes = cmp.Or(c.MaxInflightBytes, max(16<<20, c.MaxMessageBytes))
 	c.MaxUncommittedBytes = cmp.Or(c.MaxUncommittedBytes, 64<<20)
 	c.KeepForSnapshotBytes = cmp.Or(c.KeepForSnapshotBytes, 1<<30)
 	if c.Logger == nil {
@@ -291,7 +289,7 @@ func (g *Group) startRaft(applied uint64) error {
 		MaxCommittedSizePerReady:  4 << 20,
 		MaxUncommittedEntriesSize: g.cfg.MaxUncommittedBytes,
 		MaxInflightMsgs:           g.cfg.MaxInflightMessages,
-		MaxInflightBytes:          g.cfg.MaxInflightBytes,
+		MaxInflightBytes:          max(16<<20, g.cfg.MaxMessageBytes),
 		CheckQuorum:               true,
 		PreVote:                   true,
 		ReadOnlyOption:            raft.ReadOnlySafe,

@@ -50,17 +50,12 @@ type StoreConfig struct {
 	Transport Transport // nil: a store without peers
 	// TickInterval (100 ms) is the length of raft's tick.
 	TickInterval time.Duration
-	// Workers (max(2, GOMAXPROCS)) drive the groups.
+	// Workers (max(2, GOMAXPROCS)) drive the groups. As many functions that machines detached run beside them;
+	// more wait for their turn, their groups parked.
 	Workers int
 	// MailboxBytes (32 MiB) bounds what waits for one group; messages beyond it are dropped,
 	// which raft repairs.
 	MailboxBytes int
-	// DetachedMax (Workers) bounds what machines detached and runs at one time, beside the workers;
-	// more waits for its turn, its groups parked.
-	DetachedMax int
-	// SnapshotsOut and SnapshotsIn (2 each) bound the snapshots on their way at one time; one
-	// too many is refused and tried again by raft. Those of pd do not count.
-	SnapshotsOut, SnapshotsIn int
 	// SnapshotRate (unlimited) bounds the bytes per second of all outgoing snapshots, and of all incoming ones.
 	SnapshotRate int64
 	// RetainedBytes (128 MiB) bounds the entries that all groups keep for followers that are briefly away.
@@ -148,24 +143,15 @@ func NewStore(cfg StoreConfig) *Store {
 	if cfg.MailboxBytes == 0 {
 		cfg.MailboxBytes = 32 << 20
 	}
-	if cfg.DetachedMax == 0 {
-		cfg.DetachedMax = cfg.Workers
-	}
-	if cfg.SnapshotsOut == 0 {
-		cfg.SnapshotsOut = 2
-	}
-	if cfg.SnapshotsIn == 0 {
-		cfg.SnapshotsIn = 2
-	}
 	if cfg.Logger == nil {
 		cfg.Logger = zap.NewNop()
 	}
 	if cfg.OnFatal == nil {
 		cfg.OnFatal = func(err error) { panic(err) }
 	}
-	s := &Store{cfg: cfg, log: cfg.Logger, in: make(chan struct{}, cfg.SnapshotsIn),
-		detached: make(chan struct{}, cfg.DetachedMax)}
-	s.out.copySlots = copySlots{free: cfg.SnapshotsOut, patience: copyPatienceTicks * cfg.TickInterval, waiting: map[raftid.GroupID]waitingCopy{}}
+	s := &Store{cfg: cfg, log: cfg.Logger, in: make(chan struct{}, snapshotsMax),
+		detached: make(chan struct{}, cfg.Workers)}
+	s.out.copySlots = copySlots{free: snapshotsMax, patience: copyPatienceTicks * cfg.TickInterval, waiting: map[raftid.GroupID]waitingCopy{}}
 	s.outRate, s.inRate = newSnapshotLimiter(cfg.SnapshotRate), newSnapshotLimiter(cfg.SnapshotRate)
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.groups.byID = make(map[raftid.GroupID]*replica)

@@ -10,6 +10,9 @@ import (
 
 const (
 	snapshotBurstBytes = 256 << 10
+	// snapshotsMax bounds the snapshots on their way at one time, in each direction; one too many is refused and
+	// tried again by raft. Those of pd do not count.
+	snapshotsMax = 2
 	// snapshotSlotWait is how long an incoming snapshot waits for a slot. A sender that was refused at once would
 	// spend its bandwidth on a new attempt at every heartbeat.
 	snapshotSlotWait = time.Second
