@@ -102,5 +102,5 @@ func (l *Load) writeIndex(ctx context.Context, index *tables, progress func(done
 
 // Close removes the Load's temporary files.
 func (l *Load) Close() error {
-	return errors.Join(l.index.t.closeTable(), l.e.o.FS.RemoveAll(l.dir))
+	return l.e.o.FS.RemoveAll(l.dir)
 }

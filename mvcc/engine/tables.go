@@ -144,7 +144,7 @@ func (s *slotSorter) spill() error {
 	}
 	for _, p := range s.pairs {
 		if err := errors.Join(s.t.set(p.key, p.value), s.step(len(p.key))); err != nil {
-			return err
+			return errors.Join(err, s.t.closeTable())
 		}
 	}
 	s.pairs, s.bytes = s.pairs[:0], 0
