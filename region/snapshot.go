@@ -52,8 +52,11 @@ func (r *Replica) Snapshot() (raftstore.SnapshotSource, error) {
 
 func (r *Replica) source(pinned PinnedState) (*snapshotSource, error) {
 	data, ok, err := pinned.Position(uint64(r.id))
-	if err != nil || !ok {
-		return nil, fmt.Errorf("region %d: pinned state without a position: %w", r.id, err)
+	if err != nil {
+		return nil, fmt.Errorf("region %d: pinned position: %w", r.id, err)
+	}
+	if !ok {
+		return nil, fmt.Errorf("region %d: pinned state without a position", r.id)
 	}
 	p, err := regionpb.DecodePosition(data)
 	if err != nil {
