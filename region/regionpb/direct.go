@@ -71,7 +71,7 @@ func EncodeDirectRequest(r *DirectRequest) ([]byte, error) {
 	b := append(make([]byte, 0, size), version)
 	b = binary.AppendUvarint(b, uint64(r.Attempt))
 	b = binary.AppendUvarint(b, uint64(r.Fence+1)) // AnyFence takes one byte
-	b = appendRegions(b, r.Participants)
+	b = pdpb.AppendRegions(b, r.Participants)
 	b = binary.AppendUvarint(b, uint64(len(r.Parts)))
 	for i := range r.Parts {
 		p := &r.Parts[i]

@@ -212,7 +212,7 @@ func (e *Entry) appendHead(b []byte) []byte {
 		p := &e.Prepares[i]
 		b = binary.AppendUvarint(b, uint64(p.Attempt))
 		b = pdpb.AppendBool(b, len(p.Effects) > 0)
-		b = appendRegions(b, p.Participants)
+		b = pdpb.AppendRegions(b, p.Participants)
 	}
 	if e.Split != nil {
 		b = pdpb.AppendBytes(binary.AppendUvarint(b, uint64(e.Split.Child)), e.Split.Key)

@@ -58,7 +58,7 @@ func (p *Prepared) append(b []byte) []byte {
 		return append(b, p.enc...)
 	}
 	b = binary.AppendUvarint(b, uint64(p.Attempt))
-	b = appendRegions(b, p.Participants)
+	b = pdpb.AppendRegions(b, p.Participants)
 	b = appendLocks(b, p.Locks)
 	b = appendEffects(b, p.Effects, p.Subs)
 	return appendRecords(b, p.Records)
@@ -349,7 +349,7 @@ func AppendPrepareRequest(b []byte, r *PrepareRequest) []byte {
 	for _, v := range [...]uint64{uint64(r.Region), uint64(r.Attempt), r.Lock.Term, r.Lock.Seq} {
 		b = binary.AppendUvarint(b, v)
 	}
-	b = appendRegions(b, r.Participants)
+	b = pdpb.AppendRegions(b, r.Participants)
 	b = appendEffects(b, r.Effects, r.Subs)
 	return appendRecords(b, r.Records)
 }
@@ -412,14 +412,6 @@ func regionsSize(list []RegionID) int {
 		n += uvarintLen(uint64(id))
 	}
 	return n
-}
-
-func appendRegions(b []byte, list []RegionID) []byte {
-	b = binary.AppendUvarint(b, uint64(len(list)))
-	for _, id := range list {
-		b = binary.AppendUvarint(b, uint64(id))
-	}
-	return b
 }
 
 // skipRegions reads a list if it is the one given, and otherwise nothing.
