@@ -32,6 +32,7 @@ lost, repeated or out of order, if a lease ends early or leaves its key, or if a
   narrow-watches         puts under 2,000 watches that divide the keys
   wide-watches           puts under three watches of all keys
   kubernetes             three API servers, each on all endpoints
+  kubernetes-busy        the same with twice the concurrent writes
   kubernetes-pinned      three API servers, each on one endpoint
   kubernetes-large-pods  updates of 10,000 pods of 30 kB under ten watches
   lease-revoke           grant a lease, put a key, revoke

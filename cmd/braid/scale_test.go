@@ -44,7 +44,7 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 	}
 	// Each of Kubernetes' loads fills a cluster of its own, which takes most of a run's CPU time, so no run has two.
 	for _, loads := range []string{
-		"put,get", "bare-put,quiet-watches,narrow-watches,wide-watches,bare-get", "kubernetes,lease-revoke", "kubernetes-pinned",
+		"put,get", "bare-put,quiet-watches,narrow-watches,wide-watches,bare-get", "kubernetes,kubernetes-busy,lease-revoke", "kubernetes-pinned",
 		"kubernetes-large-pods", "lease-revoke,lease-expire", "list",
 	} {
 		t.Run(loads, func(t *testing.T) {

@@ -109,6 +109,7 @@ var scaleGroups = []scaleGroup{
 	}},
 	{fill: fillKubernetes(bench.RealisticProfile, tableKubeNodes), loads: []scaleLoad{
 		kubeLoad("kubernetes", false, 4, kubeSteadyRate),
+		kubeLoad("kubernetes-busy", false, 2, kubeSteadyRate),
 	}},
 	// The scheduler finds another layout for clients on few nodes.
 	{fill: fillKubernetes(bench.RealisticProfile, tableKubeNodes), loads: []scaleLoad{
