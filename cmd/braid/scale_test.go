@@ -42,7 +42,7 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 	if testing.Short() || runtime.GOOS != "linux" {
 		t.Skip("runs clusters, and reads /proc")
 	}
-	// Each of Kubernetes' loads fills a cluster of its own, which takes most of a run's CPU time, so no run has two.
+	// Filling a cluster for a Kubernetes load takes most of a run's CPU time, so no run fills two.
 	for _, loads := range []string{
 		"put,get", "bare-put,quiet-watches,narrow-watches,wide-watches,bare-get", "kubernetes,kubernetes-busy,lease-revoke", "kubernetes-pinned",
 		"kubernetes-large-pods", "lease-revoke,lease-expire", "list",

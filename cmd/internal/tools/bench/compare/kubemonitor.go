@@ -30,15 +30,18 @@ func sampleNode(ctx context.Context, url string) (n nodeSample, err error) {
 	if err != nil {
 		return n, err
 	}
-	for _, name := range []string{removedMetric, syncsMetric, isLeaderMetric} {
+	required := []string{removedMetric, syncsMetric, isLeaderMetric}
+	disk, hasEngine := m[engineDiskMetric]
+	if hasEngine {
+		required = append(required, flushedMetric, compactedMetric)
+	}
+	for _, name := range required {
 		if _, ok := m[name]; !ok {
 			return n, fmt.Errorf("%s lacks the metric %s", url, name)
 		}
 	}
-	n = nodeSample{removed: m[removedMetric], syncs: m[syncsMetric], regionsLed: m[leadersMetric], leader: m[isLeaderMetric] == 1,
-		logical: m[engineLogicalMetric], flushed: m[flushedMetric], compacted: m[compactedMetric]}
-	n.disk, n.hasEngine = m[engineDiskMetric]
-	return n, nil
+	return nodeSample{removed: m[removedMetric], syncs: m[syncsMetric], regionsLed: m[leadersMetric], leader: m[isLeaderMetric] == 1,
+		hasEngine: hasEngine, disk: disk, logical: m[engineLogicalMetric], flushed: m[flushedMetric], compacted: m[compactedMetric]}, nil
 }
 
 // clusterSample is one observation of a trial.
