@@ -1,10 +1,11 @@
 package main
 
 var raftSites = []site{
-	// E1: followers forward proposals to their leader. The mutant has more sites in region.
+	// E1: followers forward proposals to their leader. The data is copied, because its caller reuses the buffer.
+	// The mutant has more sites in region.
 	{"forward", "raftstore/group.go", "startRaft", never("DisableProposalForwarding: true")},
 	{"forward", "raftstore/group.go", "accepted", first("if t == raftpb.MsgProp { return true }")},
-	{"forward", "raftstore/handle.go", "Propose", first("if g.state != raft.StateLeader && g.lead != raft.None && g.rn.Propose(data) == nil { g.wake(); return g.last + 1, g.term, nil }")},
+	{"forward", "raftstore/handle.go", "Propose", first("if g.state != raft.StateLeader && g.lead != raft.None && g.rn.Propose(append([]byte(nil), data...)) == nil { g.wake(); return g.last + 1, g.term, nil }")},
 	// B6: replicas without state do not vote.
 	{"nouninit", "raftstore/group.go", "step", after("t := ", "if g.uninitialized && (t == raftpb.MsgVote || t == raftpb.MsgPreVote) { return }")},
 	// I8: acknowledgements leave before the log is durable.
