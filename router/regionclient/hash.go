@@ -78,7 +78,8 @@ func newLocalHash(ctx context.Context, view regionpb.HashView, alive bool) *loca
 	h.next, h.stop = iter.Pull2(func(yield func([]regionpb.HashRecord, error) bool) {
 		block, more := make([]regionpb.HashRecord, 0, hashBlock), true
 		err := view.Walk(ctx, alive, func(r regionpb.HashRecord) bool {
-			if block = append(block, r); len(block) == hashBlock {
+			block = append(block, r)
+			if len(block) == hashBlock {
 				more = yield(block, nil)
 				block = block[:0]
 			}

@@ -236,7 +236,8 @@ func divide(q Query, regions []pdpb.Descriptor) (spans []mvcc.Span) {
 	rest := keyset.Under(q.Prefix)
 	for _, excluded := range q.Exclude {
 		cut(mvcc.Span{Start: rest.Start, End: excluded})
-		if rest.Start = keyset.Under(excluded).End; rest.Start == nil {
+		rest.Start = keyset.Under(excluded).End
+		if rest.Start == nil {
 			return spans
 		}
 	}
